@@ -423,6 +423,41 @@ def _changed_address(occurrence: Occurrence) -> bool:
     )
 
 
+# ---- pods on Kubernetes ----
+
+
+def _replacements(occurrence: Occurrence) -> dict[str, int]:
+    """Maps each member whose pod was deleted to the time, in ns, at which its server started in the new pod."""
+    starts: dict[str, int] = {}
+    for op in occurrence.during(occurrence.table.ops("started")):
+        for absence in occurrence.absences:
+            if absence.fault.f == "delete-pod" and absence.host == op.process and absence.since < op.time:
+                starts.setdefault(absence.host, op.time)
+    return starts
+
+
+@_evidence("the deleted pod was not the leader, or its replacement did not start")
+def _leader_pod_replaced(occurrence: Occurrence) -> bool:
+    """Returns True if the leader's pod was deleted, and its server started in a new pod."""
+    return any(old.host in _replacements(occurrence) for old in occurrence.deposed)
+
+
+@_evidence("the deleted pod's replacement did not start during the partition")
+def _replaced_in_partition(occurrence: Occurrence) -> bool:
+    """Returns True if a server started in a new pod while it was isolated."""
+    starts = _replacements(occurrence)
+    return any(
+        absence.how == "isolated" and absence.since < starts.get(absence.host, FOREVER) < absence.until
+        for absence in occurrence.absences
+    )
+
+
+@_evidence("not every member's pod was deleted and replaced")
+def _all_pods_replaced(occurrence: Occurrence) -> bool:
+    """Returns True if every member's pod was deleted, and its server started in a new pod."""
+    return _replacements(occurrence).keys() == occurrence.table.run.ensemble.keys()
+
+
 # ---- disks and restarts ----
 
 

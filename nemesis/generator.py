@@ -23,6 +23,8 @@ The rules:
 7.  In a lease test, the first pass has the basic scenarios of `nemesis.lease_scenarios`. The default time limit fits
     them. Rounds never overlap. The lease holder is isolated during majority recovery, so even the shortest run has that
     fault.
+8.  On Kubernetes, the fault phase begins with `pod_scenarios.opening`, and a default run ends after that. Those
+    scenarios isolate a primary but never kill it, so it is killed during majority recovery.
 
 Example: `generate(7, Context(5, ("kill", "partition")), 60.0)` is a minute for five servers.
 """
@@ -39,7 +41,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import lease_scenarios, pairs, scenarios, templates
+from onethrone.nemesis import lease_scenarios, pairs, pod_scenarios, scenarios, templates
 from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.lease_roles import STORES_WITH_MINORITY, LeaseRoles
@@ -54,6 +56,7 @@ WARM_UP_S = 1.0
 PERMANENT_APART_S = 0.1
 ISOLATE = FaultTemplate("partition", "", "isolate")
 """The template that isolates the leader during majority recovery."""
+KILL = FaultTemplate("kill", "")
 BASIC = (scenarios.failover, scenarios.uncommitted_tail, scenarios.stale_voter, scenarios.power_cut_in_sync)
 """The scenarios that find the most common bugs."""
 PRIMARY_BASIC = (
@@ -95,6 +98,10 @@ AFTER_CLIENT_BASIC = (
 """The cluster's own scenarios in a default run with an application. They test its settings, and its durability."""
 APPLICATION_TIMEOUTS, APPLICATION_EXTRA_S = 20, 480
 """The default time limit with an application, in timeouts plus seconds. It leaves room for a busy machine."""
+POD_TIMEOUTS, POD_EXTRA_S = 10, 150
+"""About how long the opening scenarios and the recovery phases take on Kubernetes: in timeouts, plus seconds."""
+POD_SLACK = 4
+"""How many times longer a default run may take, so that slow pods or a patient probe do not cost it a scenario."""
 PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
 """About how long those scenarios and the recovery phases take: in timeouts, plus seconds for restarts."""
 SETTING_TIMEOUTS, SETTING_EXTRA_S = 2, 20
@@ -165,7 +172,7 @@ def generate(
         chosen_fault_types: The fault types that the user asked for by name.
         tolerated_failures: How many arbitrary voters can fail without losing the quorum. Default: a minority.
         isolate_leader: Whether to isolate the leader during majority recovery. Default: if partitions are available.
-        only_opening: Whether to run only `CLIENT_BASIC` and `AFTER_CLIENT_BASIC`, even if time is left.
+        only_opening: Whether to run only the opening scenarios for pods or for an application, even if time is left.
 
     Raises:
         ScheduleError: There are too few servers, the time is too short, or no chosen scenario is possible.
@@ -186,7 +193,10 @@ def generate(
 
     possible = _possible(context, chosen)
     order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible, context)
-    if only_opening and (opening := [each for each in CLIENT_BASIC + AFTER_CLIENT_BASIC if each in possible]):
+    if context.pods and not chosen:
+        opening = pod_scenarios.opening(context, possible)
+        order = iter(opening) if only_opening and opening else itertools.chain(opening, order)
+    elif only_opening and (opening := [each for each in CLIENT_BASIC + AFTER_CLIENT_BASIC if each in possible]):
         order = iter(opening)
     if stressed := [each for each in possible if set(each.introduces).intersection(chosen_fault_types)]:
         order = _interleaved(order, templates.endless_shuffle(rng, stressed))
@@ -220,6 +230,11 @@ def default_application_limit_s(detect_s: float) -> float:
     It grows with `detect_s`, the time that the cluster needs to detect a failure.
     """
     return 60.0 * math.ceil((APPLICATION_TIMEOUTS * detect_s + APPLICATION_EXTRA_S) / 60)
+
+
+def default_pod_limit_s(detect_s: float) -> float:
+    """Returns a time limit that fits the opening scenarios on Kubernetes, in seconds, rounded up to a minute."""
+    return 60.0 * math.ceil((POD_TIMEOUTS * detect_s + POD_EXTRA_S) / 60)
 
 
 def default_lease_limit_s(lease_s: float, stores: int = 1, store_detect_s: float = 0.0) -> float:
@@ -418,7 +433,9 @@ def _permanent(script: ScenarioScript, tolerated: int | None, isolate_leader: bo
     chosen = list(itertools.islice(pool, script.rng.randint(max(1, tolerated - 1), tolerated)))
     if isolate_leader is None:
         isolate_leader = ISOLATE.type in fault_types
-    if isolate_leader:
+    if script.context.pods and script.context.primary and KILL.type in fault_types:
+        chosen = [KILL]
+    elif isolate_leader:
         chosen[:1] = [ISOLATE]
     faults = (templates.generate_fault(script.rng, template, script.context.detect_s) for template in chosen)
     return [

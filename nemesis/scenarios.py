@@ -65,7 +65,7 @@ from onethrone.nemesis.script import (
     several,
 )
 from onethrone.nemesis.target_lists import HOST_PREFIX, name_of
-from onethrone.nemesis.targets import APPLICATION, PROXIES, REPORTER, SENTINELS, SPARE, WAITING, WORKING
+from onethrone.nemesis.targets import APPLICATION, PROXIES, REPORTER, SENTINELS, SPARE, STORE, WAITING, WORKING
 
 WRITERS = 15
 """Number of writers in a burst of load."""
@@ -135,6 +135,9 @@ class Sign(enum.Enum):
     LONG_OUTAGE = "the application could not reach the cluster for half a minute"
     CHANGED_ADDRESS = "a proxy, the Sentinels or the leader changed their address"
     LEASE_FAILOVER = "another candidate took over the lease"
+    LEADER_POD_REPLACED = "the leader's pod was deleted, and its replacement started"
+    REPLACED_IN_PARTITION = "the replacement of a deleted pod started while it was isolated"
+    ALL_PODS_REPLACED = "all members' pods were deleted together, and their replacements started"
 
     @property
     def key(self) -> str:
@@ -152,11 +155,15 @@ _KEYS_IN_HISTORY = {
 
 
 class Among(enum.Flag):
-    """The types of cluster that a scenario applies to: voting servers, a primary with replicas, or a lease test."""
+    """The types of cluster that a scenario applies to: voting servers, a primary with replicas, or a lease test.
+
+    `PODS` means either of the first two, but only on Kubernetes.
+    """
 
     VOTERS = enum.auto()
     REPLICAS = enum.auto()
     CANDIDATES = enum.auto()
+    PODS = enum.auto()
     SERVERS = VOTERS | REPLICAS
     ANY = SERVERS | CANDIDATES
 
@@ -165,6 +172,7 @@ _CLUSTER_TYPES = {
     Among.VOTERS: "servers that elect their own leader",
     Among.REPLICAS: "a primary with replicas",
     Among.CANDIDATES: "candidates that compete for a lease",
+    Among.PODS: "pods on Kubernetes",
 }
 
 
@@ -212,6 +220,8 @@ class Scenario(NamedTuple):
         A scenario that tests a setting is only for clusters that have that setting, and one that tests clients is only
         for runs with an application.
         """
+        if self.among == Among.PODS:
+            return context.pods is not None
         if self.tests_clients:
             return context.application is not None
         if self.has_setting:
@@ -287,7 +297,7 @@ def scenario(
 
     def register(write: Callable[[ScenarioScript], None]) -> Scenario:
         name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
-        may_overlap = not (lasts_long or introduces or tests_clients)
+        may_overlap = not (lasts_long or introduces or tests_clients or among == Among.PODS)
         SCENARIOS[name] = Scenario(
             name,
             doc,
@@ -384,6 +394,7 @@ def failover(script: ScenarioScript) -> None:
 @scenario(Sign.RESTART_IN_ELECTION, is_race=True)
 def restart_in_election(script: ScenarioScript) -> None:
     """Servers restart right after voting. Then a rival candidate that missed that term asks for their votes."""
+    _require_quick_restarts(script)
     trip = _trip(script)
     _slow_links(script, trip)
     rivals = script.start(CRASH, several(script.minority, "follower"))
@@ -399,6 +410,7 @@ def restart_in_election(script: ScenarioScript) -> None:
 @scenario(Sign.STALE_VOTER)
 def stale_voter(script: ScenarioScript) -> None:
     """A minority misses a term and its writes, then returns just as the leader dies and the other servers restart."""
+    _require_quick_restarts(script)
     stale = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(stale), BRIEF)
     script.converge()
@@ -416,6 +428,7 @@ def stale_voter(script: ScenarioScript) -> None:
 @scenario(Sign.CONTESTED)
 def split_vote(script: ScenarioScript) -> None:
     """All servers restart together on a slow network, three times, so that several become candidates at once."""
+    _require_quick_restarts(script)
     script.start(DELAY, shape="shatter", delay_ms=script.ms(script.rng.uniform(0.06, 0.14)))
     winner = ""
     for _ in range(3):
@@ -488,6 +501,7 @@ def uncommitted_tail(script: ScenarioScript) -> None:
 @scenario(Sign.LEADERS_IN_A_ROW, is_race=True)
 def leaders_in_a_row(script: ScenarioScript) -> None:
     """Two leaders alternate, and each is isolated before it has replicated its log (Figure 8 of the Raft paper)."""
+    _require_quick_restarts(script)
     trip = _trip(script)
     if script.minority > 1:  # with a bare majority, no leader can do without the server that returns
         script.start(CRASH + PARTITION, several(script.minority - 1, "follower"))
@@ -573,6 +587,9 @@ def primary_loses_coordinators(script: ScenarioScript) -> None:
 def coordinators_down(script: ScenarioScript) -> None:
     """A majority of the DCS servers or Sentinels is down or paused for longer than the failure detection timeout."""
     _require_coordinators(script, 1)
+    if script.context.pods and script.context.pods.has_external:  # they must keep running, so they only seem down
+        script.hit(SILENT_PARTITION, STORE, DETECTED, "split")
+        return
     script.hit([*script.any_of("kill", "pause"), *CRASH], "majority", DETECTED)
 
 
@@ -721,6 +738,8 @@ def dead_first_seed(script: ScenarioScript) -> None:
         raise Impossible(needs="three or more Sentinels or servers, and no proxy in front of them")
     _require_own_host(script)
     if route.sentinels:
+        if script.context.pods and script.context.pods.has_external:
+            raise Impossible(needs="coordinators that are all in the namespace under test")
         script.start(("host-kill", *CRASH), name_of(route.sentinels[0]))
         script.start(CRASH, "leader")
     else:
@@ -808,6 +827,7 @@ def power_cut_in_sync(script: ScenarioScript) -> None:
 @scenario(Sign.RECOVERING, among=Among.SERVERS)
 def crash_in_recovery(script: ScenarioScript) -> None:
     """A server crashes repeatedly while it recovers, and finally the leader crashes too."""
+    _require_quick_restarts(script)
     victim = crash = script.start(_hard_crash(script), script.rng.choice(("leader", "follower")))
     script.converge()
     script.maybe(LOAD, "leader", writers=WRITERS, writes=300)
@@ -908,6 +928,12 @@ def damaged_data(script: ScenarioScript) -> None:
 
 
 # ---- steps that scenarios share --------------------------------------------------------------------------------------
+
+
+def _require_quick_restarts(script: ScenarioScript) -> None:
+    """Raises Impossible on Kubernetes, where a restart takes seconds and cannot be timed."""
+    if script.context.pods:
+        raise Impossible(needs="faster restarts than the kubelet's")
 
 
 def _make_leader(script: ScenarioScript, server: str) -> None:

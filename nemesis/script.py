@@ -41,6 +41,7 @@ from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultT
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, MemberRounds, MembershipOptions
+from onethrone.nemesis.pod_faults import DELETE_POD, KILLS_MAX, PodTraits
 from onethrone.nemesis.schedule import with_scaled_params
 from onethrone.nemesis.targets import REPORTER
 
@@ -131,6 +132,7 @@ class Context(NamedTuple):
         primary: How failover works, or None if the servers vote.
         application: How the user's application reaches the cluster, or None if the run has no application.
         lease: The lock service and the candidates, or None if this is no lease test.
+        pods: What is known about the members' pods, or None if the run is not on Kubernetes.
     """
 
     servers: int
@@ -147,6 +149,7 @@ class Context(NamedTuple):
     primary: Primary | None = None
     application: ApplicationRoute | None = None
     lease: LeaseRoles | None = None
+    pods: PodTraits | None = None
 
     @classmethod
     def of_lease(cls, roles: LeaseRoles, lease_s: float) -> Context:
@@ -190,6 +193,7 @@ class ScenarioScript:
         self.members = MemberRounds(rng, context.fault_types, context.servers, context.changes, context.detect_s)
         self.names = _dns_rounds(rng, context)
         self._ids = (f"s{number}" for number in itertools.count(1))
+        self._kills = 0
         self.begin()
 
     # The pools are built at first use, because most scripts only find out whether one scenario is possible.
@@ -224,8 +228,11 @@ class ScenarioScript:
         """Returns the templates, adapted to the hosts of a lease test, or to the coordinators of a primary."""
         if self.context.lease:
             return self.context.lease.adapted(usual)
-        primary = self.context.primary
-        return usual if primary is None else templates.with_coordinators(usual, self.context.servers, primary.apart)
+        if primary := self.context.primary:
+            usual = templates.with_coordinators(usual, self.context.servers, primary.apart)
+        if pods := self.context.pods:
+            usual = [template for template in usual if pods.allows(template.type, template.targets)]
+        return usual
 
     def begin(self) -> None:
         """Begins a scenario, at time 0."""
@@ -244,6 +251,8 @@ class ScenarioScript:
         """
         if lease := self.context.lease:
             return [fault_type for fault_type in fault_types if lease.allows(fault_type, target)]
+        if pods := self.context.pods:
+            fault_types = [fault_type for fault_type in fault_types if pods.allows(fault_type, target)]
         return [
             fault_type
             for fault_type in fault_types
@@ -299,6 +308,8 @@ class ScenarioScript:
 
     def add(self, fault: FaultSpec) -> str:
         """Adds a fault whose `at_s` counts from now, and returns its reference. With a duration, it stops by itself."""
+        if self.context.pods:
+            fault = self._avoid_back_off(fault)
         name, at_s = fault.id or next(self._ids), round(self._now_s + fault.at_s, 3)
         self._faults[f"@{name}"] = replace(fault, id=name, at_s=at_s, after=self._step())
         return f"@{name}"
@@ -318,6 +329,17 @@ class ScenarioScript:
         """Makes the next step wait until a healthy majority has a leader and accepts writes, or the deadline passes."""
         self.sleep(GAP)
         self._condition = CONVERGED
+
+    def _avoid_back_off(self, fault: FaultSpec) -> FaultSpec:
+        """Counts the kills and stops on Kubernetes, and turns those after `KILLS_MAX` into pod deletions or pauses.
+
+        The run would otherwise spend its time in CrashLoopBackOff. A new pod starts without any back-off.
+        """
+        if fault.type not in CRASH:
+            return fault
+        self._kills += 1
+        substitutes = [name for name in (DELETE_POD, "pause") if name in self.context.fault_types]
+        return replace(fault, type=substitutes[0]) if substitutes and self._kills > KILLS_MAX else fault
 
     def _step(self) -> str:
         """Advances the clock by one step, and returns and clears the pending condition ("converged" or "")."""

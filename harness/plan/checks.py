@@ -20,6 +20,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
+from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import (
     application_checks,
     attach,
@@ -40,6 +41,7 @@ from onethrone.nemesis.fault_types.backends import HOST_CLOCK
 from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
 from onethrone.nemesis.pairs import PAIRS
+from onethrone.nemesis.pod_faults import DELETE_POD
 from onethrone.nemesis.scenarios import SCENARIOS
 
 Server = TypeVar("Server", str, int)
@@ -348,6 +350,10 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
     refused = unsupported_in_every_role(
         system, {host: system.server(host).unsupported_faults for host in host_names(plan)}
     )
+    if plan.kubernetes.enabled:
+        refused |= traits_of(plan.kubernetes).unsupported
+    else:
+        refused[DELETE_POD] = "only a run on Kubernetes has pods ([kubernetes] in a plan); use stop instead"
     return [
         Problem("nemesis", "faults", f"{fault_type}: {refused[fault_type]}")
         for fault_type in plan.nemesis.faults

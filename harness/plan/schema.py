@@ -271,6 +271,8 @@ def time_limit_s(plan: Plan, system: System) -> float:
     if plan.time.limit_s:
         return plan.time.limit_s
     profile = system.profile()
+    if plan.kubernetes.enabled:
+        return generator.default_pod_limit_s(profile.timing.detect_s)
     if tests_clients_first(plan, system):
         return generator.default_application_limit_s(profile.timing.detect_s)
     # A primary's deadline allows for rare retries, and can be far longer than any usual failover.

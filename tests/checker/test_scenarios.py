@@ -106,6 +106,26 @@ def snapshot(builder: HistoryBuilder, hits: bool) -> None:
     builder.add("n2", "info", "snapshot", {}, at=7 if hits else 10)
 
 
+def delete_pod(builder: HistoryBuilder, host: str, started: float) -> None:
+    builder.fault(host, "delete-pod", [{"down": [host]}], 6, 7, scenario="it.1")
+    builder.stopped(host, 6.01)
+    builder.started(host, started)
+
+
+def leader_pod_replaced(builder: HistoryBuilder, hits: bool) -> None:
+    delete_pod(builder, "n1" if hits else "n2", started=8)
+
+
+def replaced_in_partition(builder: HistoryBuilder, hits: bool) -> None:
+    isolate(builder, "n1", 5, 9)
+    delete_pod(builder, "n1", started=8 if hits else 10)
+
+
+def all_pods_replaced(builder: HistoryBuilder, hits: bool) -> None:
+    for host in ("n1", "n2", "n3") if hits else ("n1", "n2"):
+        delete_pod(builder, host, started=8)
+
+
 def held_sync(builder: HistoryBuilder, hits: bool) -> None:
     with_evidence(builder, "disk-slow", {"disk": ["n2"]}, syncs=3, killed=int(hits))
     kill(builder, "n2", 6, 7)

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
 from onethrone.nemesis.lease_roles import LeaseRoles
+from onethrone.nemesis.pod_faults import PodTraits
 from onethrone.nemesis.scenarios import LONG_PARTITION_S, SCENARIOS, Among, Scenario, Sign, scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor, entries, timed
@@ -66,6 +67,8 @@ def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
     if SCENARIOS[name].among == Among.CANDIDATES:
         fault_types = default_fault_types(DefaultUse.STORES)
         context = Context.of_lease(LeaseRoles(3, 3, fault_types, fault_types, store_detect_s=5.0), 2.0)
+    if SCENARIOS[name].among == Among.PODS:
+        context = Context(3, PodTraits().default_fault_types, pods=PodTraits())
     generated = generator.generate(1, context, 40.0, chosen=[name])
     assert names(generated)[0] == name
     assert set(names(generated)) <= {name, "random-faults"}

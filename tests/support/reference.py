@@ -70,6 +70,9 @@ def tables() -> dict[str, list[Row]]:
         "| scenario | what happens in a lease test |": [
             (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.CANDIDATES
         ],
+        "| scenario | what happens on Kubernetes |": [
+            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.PODS
+        ],
         "| scenario | what happens to your application |": [(f"`{one.name}`", one.doc) for one in CLIENT_BASIC],
         "| guarantee | statement | violation codes |": list(_guarantees()),
         "| code | what happened | guarantee | level if enforced | level otherwise |": [

@@ -22,6 +22,7 @@ from onethrone.harness.campaign.planning.run_count import count_runs
 from onethrone.harness.campaign.planning.time_limits import RunLength
 from onethrone.harness.formats import durations
 from onethrone.harness.hosts.provision.registry import is_lab
+from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.scheduling import run_schedule
@@ -140,6 +141,10 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
             system, run_schedule.perfect_capabilities(host_names(run), system)
         )
         usual = run_schedule.usual_fault_types(system, plans.can_make_spares(run))
+        if run.kubernetes.enabled:
+            pods = traits_of(run.kubernetes)
+            impossible |= pods.unsupported
+            usual = list(dict.fromkeys([*pods.default_fault_types, *pods.unsupported]))
     unsupported = plans.unsupported_faults(plan, target) | impossible
     wanted = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
     remaining = {

@@ -41,6 +41,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import (
     application_checks,
     application_files,
@@ -523,6 +524,8 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
                 if DefaultUse.CANDIDATES not in FAULT_TYPES[fault_type].default_use
             ]
             reasons = dict.fromkeys(not_for_candidates, why) | reasons
+    if run.kubernetes.enabled:
+        reasons |= traits_of(run.kubernetes).unsupported
     return reasons
 
 

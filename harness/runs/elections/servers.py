@@ -12,13 +12,16 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
 from onethrone.checker.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
+from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import generated_schedule
 from onethrone.harness.plan.schema import Plan, events_of, tests_clients_first, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Profile, ServerSpec, System
+from onethrone.harness.systems.services import unwrapped
 from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS
 from onethrone.nemesis.faults import FAULT_TYPES, resolve
@@ -26,6 +29,7 @@ from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import MembershipOptions
 from onethrone.nemesis.pairs import possible_pairs
+from onethrone.nemesis.pod_faults import DELETE_POD, PodTraits
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import AGAINST_CLIENTS, SUPPORTING, Context, Impossible
@@ -49,13 +53,19 @@ class ServerRules:
         self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
     ) -> Schedule:
         """Generates a schedule from the plan's seed, using the plan's fault types and scenarios."""
-        limit_s = time_limit_s(plan, self._system)
-        has_spare_time = limit_s > generator.default_application_limit_s(self._profile.timing.detect_s)
+        limit_s, detect_s = time_limit_s(plan, self._system), self._profile.timing.detect_s
+        if plan.kubernetes.enabled:
+            only_opening = not (plan.time.limit_s or plan.nemesis.faults or plan.nemesis.scenarios)
+            if only_opening:
+                limit_s *= generator.POD_SLACK
+        else:
+            has_spare_time = limit_s > generator.default_application_limit_s(detect_s)
+            only_opening = tests_clients_first(plan, self._system) and not has_spare_time
         return generated_schedule.generate(
             run,
             self._context(plan, capabilities, run),
             limit_s,
-            only_opening=tests_clients_first(plan, self._system) and not has_spare_time,
+            only_opening=only_opening,
             chosen=plan.nemesis.scenarios or (),
             chosen_fault_types=plan.nemesis.faults,
             isolate_leader=False if limits.never else None,  # isolating a server takes rules on every host
@@ -80,6 +90,8 @@ class ServerRules:
         common = set.intersection(*map(set, capabilities.values()))
         generator.check_fault_types(plan.nemesis.faults, common)
         unsupported = {fault_type for host in capabilities for fault_type in system.server(host).unsupported_faults}
+        if pods := _pod_traits(plan, system):
+            unsupported.update(pods.unsupported)
         possible = [
             name
             for name, fault_type in FAULT_TYPES.items()
@@ -89,6 +101,10 @@ class ServerRules:
         supporting: tuple[str, ...] = ()
         if not (plan.nemesis.faults or plan.is_attached):
             supporting = SUPPORTING + AGAINST_CLIENTS if plan.applications else SUPPORTING
+        elif pods and not plan.nemesis.faults:
+            wanted, supporting = pods.default_fault_types, SUPPORTING + AGAINST_CLIENTS
+            if pods.keeps_data:  # so scenarios may delete the leader's pod, even in the user's own namespace
+                supporting += (DELETE_POD,)
         return generated_schedule.context(
             run, self._profile.timing, [fault_type for fault_type in possible if fault_type in wanted]
         )._replace(
@@ -96,6 +112,7 @@ class ServerRules:
             events=tuple(events_of(plan, system)),
             changes=_possible_changes(system.server(next(iter(capabilities))), spares),
             max_down=plan.nemesis.max_down,
+            pods=pods,
         )
 
     def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
@@ -140,6 +157,14 @@ class ServerRules:
     def describe_end(self, monitor: ClusterMonitor) -> str | None:
         """Returns a progress message with the number of epochs that had a leader, or None if none had."""
         return f"{plural(monitor.epochs, monitor.epoch_word)} had an established leader" if monitor.epochs else None
+
+
+def _pod_traits(plan: Plan, system: System) -> PodTraits | None:
+    """Returns what is known so far about the members' pods, or None if the run is not on Kubernetes."""
+    if not plan.kubernetes.enabled:
+        return None
+    own = unwrapped(system)
+    return own.pod_traits if isinstance(own, AttachedSystem) else traits_of(plan.kubernetes)
 
 
 def _possible_changes(server: ServerSpec, spares: int) -> MembershipOptions:

@@ -22,6 +22,7 @@ from onethrone.checker.summary import Untestable
 from onethrone.checker.watch import CONVERGED
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
+from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import (
     custom,
     generated_schedule,
@@ -358,8 +359,11 @@ def perfect_capabilities(hosts: Iterable[str], system: System) -> dict[str, dict
 def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:
     """Maps each default fault type that the generated schedule must omit to the reason.
 
-    The result is empty if the plan names a schedule or fault types, because an impossible fault is then an error.
+    The result is empty if the plan names a schedule or fault types, because an impossible fault is then an error. On
+    Kubernetes, it has every fault type that is unavailable there.
     """
+    if plan.kubernetes.enabled and not (plan.nemesis.schedule or plan.nemesis.faults):
+        return impossible_fault_types(system, capabilities) | traits_of(plan.kubernetes).unsupported
     impossible = {} if plan.nemesis.schedule or plan.nemesis.faults else impossible_fault_types(system, capabilities)
     return {fault_type: impossible[fault_type] for fault_type in usual_fault_types(system) if fault_type in impossible}
 
@@ -404,6 +408,9 @@ def choose(
         for fault_type, why in whole.server(name).unsupported_faults.items()
         if name in schedule.hosts_exposed(fault_type, view)
     }
+    if plan.kubernetes.enabled:  # a dry run has no attached system that would say so
+        on_pods = traits_of(plan.kubernetes).unsupported
+        inapplicable |= {name: on_pods[name] for name in _fault_types_of(schedule) if name in on_pods}
     refusals = [f"{fault_type}: {why}" for fault_type, why in inapplicable.items()] or schedule.refusals(
         capabilities, view
     )
