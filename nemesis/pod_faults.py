@@ -43,12 +43,14 @@ class PodTraits(NamedTuple):
         has_external: Whether the API server, or a pod in another namespace, is among the coordinators.
         keeps_data: Whether every member is known to mount a PersistentVolumeClaim.
         liveness_s: How long a member must fail its liveness probe to be killed, or 0 if there is no probe to outlast.
+        operators: The hosts that the plan lists as coordinators, although they do not decide on failovers.
     """
 
     is_disposable: bool = True
     has_external: bool = False
     keeps_data: bool = False
     liveness_s: float = 0.0
+    operators: tuple[str, ...] = ()
 
     @property
     def unsupported(self) -> dict[str, str]:

@@ -13,6 +13,7 @@ from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.pod_faults import DELETE_POD
 from onethrone.nemesis.scenarios import SILENT_PARTITION, Among, Scenario, Sign, scenario
 from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, ScenarioScript
+from onethrone.nemesis.target_lists import name_of
 
 DELETE = (DELETE_POD,)
 OBSERVE_S = 6.0
@@ -85,11 +86,15 @@ def opening(context: Context, possible: Collection[Scenario]) -> list[Scenario]:
 
 def _isolate_leader(script: ScenarioScript) -> str:
     """Partitions the leader from the other members and the coordinators, and returns a reference to that server."""
+    assert script.context.pods is not None
     leader, primary = "leader", script.context.primary
     if primary and primary.coordinators:
         # This partition comes first. Replicas that lose a working primary may be stale, so no failover would be due.
         leader = script.start(SILENT_PARTITION, leader, FROM_STORE)
-    return script.start(SILENT_PARTITION, leader, FROM_PEERS)
+    leader = script.start(SILENT_PARTITION, leader, FROM_PEERS)
+    for host in script.context.pods.operators:
+        script.start(SILENT_PARTITION, f"{leader}, {name_of(host)}", "link")
+    return leader
 
 
 def _stay_isolated(script: ScenarioScript, server: str) -> None:

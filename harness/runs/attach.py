@@ -23,7 +23,8 @@ import msgspec
 from onethrone.checker.schema import RunOp
 from onethrone.harness import ConnectionRefused, HostError, UnusableHosts, UsageError, masking
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.kubernetes import coordinators
+from onethrone.harness.kubernetes import coordinators, traits
+from onethrone.harness.kubernetes.pods import select
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.process import signals
@@ -102,7 +103,12 @@ def _attach_once(plan: Plan, cluster: ConnectedHosts, directory: str, dry_run: b
         clients = replace(clients, sessions=adapt_clients(clients.sessions))
     if in_pods:
         system = InPods(system, ensemble, plan.kubernetes.coordinator_hosts, _coordinators(plan, cluster, system))
-    return AttachedSystem(system, ensemble, running, config, old.warnings if old else (), clients), ensemble
+    warnings, pod_traits = list(old.warnings) if old else [], None
+    if in_pods and cluster.pods:
+        members = select(cluster.pods.kubectl, plan.kubernetes.members)
+        warnings += traits.notes(plan.kubernetes, members)
+        pod_traits = traits.traits_of(plan.kubernetes, members)
+    return AttachedSystem(system, ensemble, running, config, warnings, clients, pod_traits), ensemble
 
 
 def _runner(plan: Plan, cluster: ConnectedHosts, server: RunningServer) -> Callable[[Script], str]:

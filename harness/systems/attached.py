@@ -43,6 +43,7 @@ from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser,
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.nemesis.pod_faults import UNSUPPORTED_ON_EXTERNAL, PodTraits
 
 WHERE = "[attach]"
 """The `where` of errors about servers that are already running."""
@@ -193,6 +194,7 @@ class AttachedSystem:
         configured: What was read from the servers' own configuration.
         warnings: Messages to print when the run starts, such as that the servers' release is too old.
         clients: The clients, if they may write to these servers.
+        pod_traits: What is known about the servers' pods, or None if they are not on Kubernetes.
     """
 
     Settings: Any = None
@@ -205,7 +207,9 @@ class AttachedSystem:
         configured: ConfiguredServers,
         warnings: Sequence[str] = (),
         clients: ClientSpec | None = None,
+        pod_traits: PodTraits | None = None,
     ) -> None:
+        self.pod_traits = pod_traits
         self._clients = clients
         self._system = system
         self._ensemble = ensemble
@@ -235,10 +239,13 @@ class AttachedSystem:
         )
 
     def _service(self, spec: ServerSpec) -> ServerSpec:
-        """Returns a spec that follows the log of a service that is already running. Other services are unchanged."""
+        """Returns a service's spec with its unsupported faults. If it is already running, the spec follows its log."""
         host = spec.startup.name
         if host not in self._running:
-            return spec
+            if self.pod_traits is None:
+                return spec
+            unsupported = self.pod_traits.unsupported if spec.is_application else UNSUPPORTED_ON_EXTERNAL
+            return dataclasses.replace(spec, unsupported_faults={**spec.unsupported_faults, **unsupported})
         return dataclasses.replace(
             spec,
             command=dataclasses.replace(spec.command, argv=tuple(self._running[host].log)),
@@ -284,6 +291,8 @@ class AttachedSystem:
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
         """Returns the fault types that must not be injected into this attached server, each with the reason."""
         reasons = {name: fault_type.not_attached for name, fault_type in FAULT_TYPES.items() if fault_type.not_attached}
+        if self.pod_traits:
+            reasons = self.pod_traits.unsupported
         irreversible = self._running[host].irreversible
         for name, fault_type in FAULT_TYPES.items():
             if fault_type.effect == "down" and "start" in irreversible:

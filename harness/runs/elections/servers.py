@@ -14,7 +14,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.checker.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
 from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import generated_schedule
-from onethrone.harness.plan.schema import Plan, events_of, tests_clients_first, time_limit_s
+from onethrone.harness.plan.schema import Plan, events_of, roles_of, tests_clients_first, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
@@ -163,8 +163,10 @@ def _pod_traits(plan: Plan, system: System) -> PodTraits | None:
     """Returns what is known so far about the members' pods, or None if the run is not on Kubernetes."""
     if not plan.kubernetes.enabled:
         return None
-    own = unwrapped(system)
-    return own.pod_traits if isinstance(own, AttachedSystem) else traits_of(plan.kubernetes)
+    own, roles = unwrapped(system), roles_of(plan, system)
+    traits = own.pod_traits if isinstance(own, AttachedSystem) and own.pod_traits else traits_of(plan.kubernetes)
+    listed = [host for host in plan.kubernetes.coordinator_hosts if host in roles.services]
+    return traits._replace(operators=tuple(host for host in listed if host not in roles.coordinators))
 
 
 def _possible_changes(server: ServerSpec, spares: int) -> MembershipOptions:
