@@ -215,7 +215,9 @@ class _ActiveFault:
 class NemesisScheduler:
     """Runs one schedule.  Not thread-safe: the driver serializes all calls."""
 
-    def __init__(self, schedule: Schedule, limits: Limits = NO_LIMITS) -> None:
+    def __init__(self, schedule: Schedule, limits: Limits = NO_LIMITS, *, hosts_start_faults: bool = True) -> None:
+        """If `hosts_start_faults` is False, armed hosts only report their event, and the driver starts the fault."""
+        self._hosts_start_faults = hosts_start_faults
         self._schedule = schedule
         self._limits = limits
         self._active: dict[str, _ActiveFault] = {}
@@ -424,7 +426,7 @@ class NemesisScheduler:
         self_started &= not (
             FAULT_TYPES[fault.type].moves or FAULT_TYPES[fault.type].changes_members or FAULT_TYPES[fault.type].is_load
         )
-        self_started &= not FAULT_TYPES[fault.type].needs_controller
+        self_started &= self._hosts_start_faults
         # If two hosts each blocked their own links, the fault would be undone, which would ruin the steps after it.
         self_started &= not (FAULT_TYPES[fault.type].shaped and fault.when.blocks)
         arm = self._armed[fault.id] = Arm(

@@ -25,6 +25,7 @@ class Pod:
         container: The container that runs the server.
         node: The node that the pod is scheduled on, or "" if it has none yet.
         workload: For a pod with a random name, the name of its Deployment or other owner. Otherwise "".
+        grace_period_s: How long its containers get to exit when the pod is deleted.
     """
 
     namespace: str
@@ -34,6 +35,7 @@ class Pod:
     node: str
     addresses: tuple[str, ...]
     workload: str
+    grace_period_s: float = 30.0
 
     @classmethod
     def of(cls, pod: Object, container: str = "") -> Pod:
@@ -50,6 +52,7 @@ class Pod:
             node=spec.get("nodeName", ""),
             addresses=tuple(entry["ip"] for entry in pod.get("status", {}).get("podIPs", ())),
             workload="" if "statefulset.kubernetes.io/pod-name" in labels else workload.rstrip("-"),
+            grace_period_s=spec.get("terminationGracePeriodSeconds", cls.grace_period_s),
         )
 
 

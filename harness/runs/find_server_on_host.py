@@ -2,7 +2,7 @@
 
     python3 - '{"unit": "zookeeper.service"}' < find_server_on_host.py
 
-The request names one of `unit`, `container` and `pid_file`, and may have `start` (a command) and `log` (a file). With
+The request names one of `unit`, `container`, `pid_file` and `pod`, and may have a `start` command and a `log` file. With
 only `log`, it finds the server in a container that a run has started. The answer is a JSON object that describes the
 server, or has a sentence in `error`.
 """
@@ -147,6 +147,25 @@ def describe_pid_file(path: str, start: str) -> dict[str, Any]:
     }
 
 
+def describe_pod(command: list[str]) -> dict[str, Any]:
+    """Returns the server in this host's Kubernetes pod. `command` runs `nemesis.injector.pods`. Raises ServerNotFound."""
+    first_pid = run(*command, "pid")
+    if not first_pid:
+        raise ServerNotFound("the pod's container is not running")
+    # The first process may be only a wrapper, such as a shell or tini.
+    listeners = (pid for pid in process_tree(int(first_pid)) if listening_ports(pid, alone=True))
+    return {
+        "what": "the pod's container",
+        "pid": next(listeners, int(first_pid)),
+        "find": [*command, "pid"],
+        "start": None,
+        "hold": None,
+        "no_start": "",
+        "log": [*command, "follow-log"],
+        "backlog": [*command, "recent-log"],
+    }
+
+
 # ---- its process -----------------------------------------------------------------------------------------------------
 
 
@@ -208,6 +227,8 @@ def find(request: dict[str, str]) -> dict[str, Any]:
     """Finds the server that the request names, and returns its PID, command line, ports and log. Raises NotFound."""
 
     def probe() -> dict[str, Any]:
+        if request.get("pod"):
+            return describe_pod(shlex.split(request["pod"]))
         if request.get("unit"):
             return describe_unit(request["unit"])
         if request.get("container"):

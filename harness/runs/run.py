@@ -52,6 +52,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.incidents.analysis import summary_file
+from onethrone.harness.kubernetes.deployment import PodDeployment
 from onethrone.harness.plan import generated_schedule, latency, run_length
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
@@ -549,7 +550,8 @@ class _Run:
         """Returns the object that controls the servers and injectors. Nothing starts until it is entered."""
         plan, cluster, system = self.plan, setup.cluster, setup.system
         if isinstance(system, AttachedSystem):
-            return AttachedDeployment(plan, cluster, system, setup.directory, run_op, monitor)
+            deployment_class = PodDeployment if cluster.pods else AttachedDeployment
+            return deployment_class(plan, cluster, system, setup.directory, run_op, monitor)
         return Deployment(plan, cluster, system, setup.directory, run_op, monitor, setup.ensemble.joined)
 
 

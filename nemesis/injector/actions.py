@@ -148,7 +148,8 @@ class NetAction(Action):
               incoming packets:  {"drop": true}, {"refuse": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
               outgoing packets:  {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}}, {"hold": {}},
                                  {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}},
-                                 {"lose_replies": true}
+                                 {"lose_replies": true}, {"drop_outgoing": true} (only TCP)
+              a link with a "port" is affected only on that port
     flap      {"cut_ms", "whole_ms"}: the links alternate between broken and working for these times
     routed    [address]: the request is refused if there is no route to one of these addresses
     port      affects only packets to or from this port
@@ -192,8 +193,8 @@ class NetAction(Action):
         verified = set_net(self.host, fault_id, fault)
         if "backend" in request:
             verified["backend"] = request["backend"]
-        net.abort_refused(fault.following(rules.book).links, rules.control, port)
-        if moved := {rules.book[home]: mac_of(home) for home in links if home in rules.book}:
+        net.abort_refused(fault.following(rules.book, rules.is_routed).links, rules.control, port)
+        if moved := {rules.book[home]: mac_of(home) for home in links if home in rules.book and not rules.is_routed}:
             verified["moved_peers"] = moved
         if clients:
             verified["ports"] = clients.ports

@@ -16,6 +16,8 @@ everything that the fault holds on this host, and verifies that. Whatever a seco
     stop        {"how": "stop" | "kill", "stop_s"}  stops the server permanently; not a fault
     retry                                           schedules a restart of a server that has exited by itself
     watch-health {"for_s"}                          runs the health check often, and reports every result
+    expect-deletion {"expected"}, retire            announce the end of a pod (`nemesis.injector.server.in_pod`)
+    follow      {"book"}                            makes network faults use the addresses of replacement pods
     undo        {"fault"}
     disarm      {"fault"}                           cancels the wait for its event (`nemesis.injector.triggers`)
     undo-all, status, capabilities
@@ -41,7 +43,9 @@ from onethrone.nemesis.injector.actions import ACTIONS, DataAction, Handler
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import net
+from onethrone.nemesis.injector.network.addresses import check_book
 from onethrone.nemesis.injector.server.attached import AttachedServer, check_attached
+from onethrone.nemesis.injector.server.in_pod import PodServer
 from onethrone.nemesis.injector.server.processes import Operation, ServerProcess, check_definition
 
 POLL_S = 0.005
@@ -69,6 +73,7 @@ class HostOperations:
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
             "retry": self._retry, "status": self._status, "capabilities": lambda request: capabilities.probe(),
             "watch-health": self._watch_health,
+            "expect-deletion": self._expect_deletion, "retire": self._retire, "follow": self._follow,
         }  # fmt: skip
         do = request.get("do")
         if do not in handlers:
@@ -117,7 +122,8 @@ class HostOperations:
     def _attach(self, request: dict[str, Any]) -> Operation:
         """Handles `attach`: finds a server that somebody else runs, monitors it, and returns its pid."""
         definition = check_attached(request.get("server"))
-        server = AttachedServer(
+        server_class = PodServer if definition.get("in_pod") else AttachedServer
+        server = server_class(
             self.host.folder, definition, self.host.notify, self.host.later, self.host.update_watchdog
         )
         verified = yield from server.watch()
@@ -177,6 +183,36 @@ class HostOperations:
         finally:
             self.host.update_watchdog()
         return results
+
+    # ---- pods --------------------------------------------------------------------------------------------------------
+
+    def _pod_server(self, request: dict[str, Any]) -> PodServer:
+        """Returns the server of a request that is only valid for pods. Raises Refused."""
+        server = self.host.server(request)
+        if not isinstance(server, PodServer):
+            raise Refused("the server is not in a Kubernetes pod")
+        return server
+
+    def _expect_deletion(self, request: dict[str, Any]) -> Operation:
+        """Handles `expect-deletion`: notes whether a fault is about to delete the server's pod."""
+        yield from ()
+        self._pod_server(request).expect_deletion(bool(request.get("expected")))
+        return {}
+
+    def _retire(self, request: dict[str, Any]) -> Operation:
+        """Handles `retire`: returns whether the server of a deleted pod is `gone`. If so, it removes our queues."""
+        verified = yield from self._pod_server(request).retire()
+        if verified["gone"]:
+            with contextlib.suppress(Refused):  # the network device may already have vanished with the pod
+                self.host.queues.heal()
+        return verified
+
+    def _follow(self, request: dict[str, Any]) -> Operation:
+        """Handles `follow`: switches the network faults to the current addresses in `book`."""
+        yield from ()
+        self.host.rules.is_routed = True
+        self.host.rules.follow(check_book(request.get("book")))
+        return {}
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 

@@ -84,7 +84,7 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str, programs: Pat
     keys.mkdir(mode=0o700)
     (path / "hosts").mkdir(mode=0o700)  # a container may leave setuid files there
     (path / lab_host.SHARED).mkdir(mode=0o700)
-    public = _generate_keys({name: keys / name for name in ("id_ed25519", *hosts)})
+    public = generate_keys({name: keys / name for name in ("id_ed25519", *hosts)})
     (path / "known_hosts").write_text("".join(f"{name},{address} {public[name]}\n" for name, address in hosts.items()))
     has_resolver = scheme == "lab" and lab_host.can_resolve()
     own_lines = "" if has_resolver else "".join(f"{address} {name}\n" for name, address in hosts.items())
@@ -127,7 +127,7 @@ def _write_users(etc: Path, name: str) -> None:
     (etc / "shadow").chmod(0o600)
 
 
-def _generate_keys(files: dict[str, Path]) -> dict[str, str]:
+def generate_keys(files: dict[str, Path]) -> dict[str, str]:
     """Generates an SSH key pair at each path in parallel, and returns the public keys by name."""
     processes = {
         name: subprocess.Popen(

@@ -193,6 +193,15 @@ class Remote:
         """Closes the connection. Processes on the host keep running, and the next use reconnects."""
         self._replace(None)
 
+    @contextlib.contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Closes the connection, and makes other threads wait until the end of the block before they reconnect."""
+        with self._lock:
+            connection, self._connection = self._connection, None
+            if connection is not None:
+                connection.close()
+            yield
+
     def _replace(self, new: SshConnection | None) -> None:
         """Makes `new` the current connection, and closes the previous one."""
         with self._lock:

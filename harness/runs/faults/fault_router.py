@@ -56,6 +56,8 @@ class FaultRouter:
         self._cluster = cluster
         self._installation = installation
         self._injectors = injectors
+        self.send_to_injectors = injectors.send_all
+        """Sends one step of a fault. On Kubernetes, this is replaced so that faults follow pods."""
         self._intake = intake
         self._monitor = monitor
         self._system = system
@@ -83,9 +85,9 @@ class FaultRouter:
         """Adds the plan's constant network latency, if any, on `hosts` (by default, on all). Raises HostError."""
         if self._latency is not None:
             requests = self._latency.requests(self._cluster.addresses)
-            self._injectors.expect_all(
-                {host: self._completed(host, requests[host]) for host in hosts or requests}, deadline_s
-            )
+            requests = {host: self._completed(host, requests[host]) for host in hosts or requests}
+            for answer in self.send_to_injectors(requests, deadline_s).values():
+                answer.expect()
 
     def stop_latency(self, deadline_s: float) -> dict[str, dict[str, Any]]:
         """Removes the plan's network latency, and returns each host's measurements.
@@ -94,7 +96,7 @@ class FaultRouter:
         """
         if self._latency is None:
             return {}
-        answers = self._injectors.send_all(self._latency.undo(self._cluster.addresses), deadline_s)
+        answers = self.send_to_injectors(self._latency.undo(self._cluster.addresses), deadline_s)
         return {host: answer.verified for host, answer in answers.items() if answer.ok}
 
     def copy_data(self, hosts: Iterable[str], times_s: Sequence[float], deadline_s: float) -> None:
@@ -118,7 +120,7 @@ class FaultRouter:
             return self.moves.send_all(requests, deadline_s)
         self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
         requests = {host: self.rejoin_checks.with_outcome(host, request) for host, request in requests.items()}
-        answers = self._injectors.send_all(requests, deadline_s)
+        answers = self.send_to_injectors(requests, deadline_s)
         for host, answer in answers.items():
             if answer.verified.get("on_probation"):
                 self._intake.changed_data.add(host)

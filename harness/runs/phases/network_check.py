@@ -14,6 +14,8 @@ def find_network_problems(cluster: ConnectedHosts, system: System) -> dict[str, 
     Stop the servers first, because the test uses their ports. A lack of CPU time is not reported here, since the
     history already records it (`checker.waits`).
     """
+    if cluster.pods:  # a NetworkPolicy may block our test, and is part of the system under test
+        return {}
     # Attached servers keep running, so their ports are still in use.
     ports = () if isinstance(system, AttachedSystem) else system.profile().ports
     remotes = {host: cluster.remotes[host] for host in cluster.servers}

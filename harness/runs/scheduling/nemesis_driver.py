@@ -127,6 +127,7 @@ class NemesisDriver:
         extends_for_applications: bool = False,
         failures: FailureWatch | None = None,
         end_by: float = math.inf,
+        hosts_start_faults: bool = True,
     ) -> None:
         """Prepares to execute `schedule`.
 
@@ -142,8 +143,9 @@ class NemesisDriver:
                 schedule's time limit.
             failures: If given, the remaining faults are skipped once this finds a certain failure. Requires `watch`.
             end_by: The `time.monotonic` value by which the schedule should be over, even if faults have to be skipped.
+            hosts_start_faults: Whether a host may start a triggered fault without asking the controller.
         """
-        self._scheduler = NemesisScheduler(schedule, limits)
+        self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=hosts_start_faults)
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
         self._watch = watch

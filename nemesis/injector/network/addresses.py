@@ -64,7 +64,7 @@ def check_book(book: object) -> dict[str, str]:
     """Validates and returns a request's address book, which maps home addresses to current ones. Raises Refused."""
     try:
         if isinstance(book, dict):
-            return {str(ipaddress.IPv4Address(home)): str(ipaddress.IPv4Address(now)) for home, now in book.items()}
+            return {str(ipaddress.ip_address(home)): str(ipaddress.ip_address(now)) for home, now in book.items()}
     except ValueError:
         pass
     raise Refused('"book" must be an object: home address -> current address')

@@ -240,13 +240,13 @@ class NetFault(NamedTuple):
         """Whether replies on some of the links are lost (`nemesis.injector.network.lost_replies`)."""
         return any(link.get(lost_replies.VERB) for link in self.links.values())
 
-    def following(self, book: dict[str, str]) -> NetFault:
+    def following(self, book: dict[str, str], is_routed: bool = False) -> NetFault:
         """Returns the fault with home addresses replaced by the current ones in the address `book`.
 
-        The link to a host that has moved also gets that host's `mac`.
+        The link to a host that has moved also gets that host's `mac`, unless the network `is_routed`.
         """
         links = {
-            book.get(home, home): {**link, "mac": mac_of(home)} if home in book else link
+            book.get(home, home): {**link, "mac": mac_of(home)} if home in book and not is_routed else link
             for home, link in self.links.items()
         }
         clients = self.clients
@@ -264,6 +264,8 @@ class NftFirewall:
         self.control: list[ControlPath] = []
         self.book: dict[str, str] = {}
         """By the home address of each host that has moved, where it is now."""
+        self.is_routed = False
+        """Whether packets arrive through a router, as between pods, so that a MAC address identifies no peer."""
         self._other_families: list[str] = []
         """The families other than inet in which we have a table."""
         self._has_sent_rules = False
@@ -340,7 +342,7 @@ class NftFirewall:
 
     def _current(self) -> dict[str, NetFault]:
         """Returns the active faults by id, with home addresses replaced by current addresses."""
-        return {fault_id: fault.following(self.book) for fault_id, fault in self.faults.items()}
+        return {fault_id: fault.following(self.book, self.is_routed) for fault_id, fault in self.faults.items()}
 
     def close(self) -> None:
         """Stops the nft process. The installed rules stay."""
@@ -512,7 +514,7 @@ def _line_rules(fault_id: str, fault: NetFault, line: delay_line.DelayLine) -> l
         matches = (
             []
             if on_loopback
-            else [_destination_match(address) + port for address in fault.links for port in _port_matches(fault)]
+            else [_destination_match(address) + port for address in fault.links for port in _port_matches(fault, address)]
         )
         if fault.clients:
             matches += _client_traffic(fault.clients, on_loopback)
@@ -559,10 +561,11 @@ def _port_set(ports: list[int]) -> str:
     return "{ %s }" % ", ".join(map(str, ports))
 
 
-def _port_matches(fault: NetFault) -> list[str]:
-    """Returns match suffixes for the fault's port (TCP or UDP, source or destination), or [""] if it has no port."""
-    matches = [" %s %s %d" % (name, end, fault.port) for name in ("tcp", "udp") for end in ("dport", "sport")]
-    return matches if fault.port else [""]
+def _port_matches(fault: NetFault, address: str) -> list[str]:
+    """Returns match suffixes for a link's port (TCP or UDP, source or destination), or [""] if it has no port."""
+    port = fault.links[address].get("port", fault.port)
+    matches = [" %s %s %d" % (name, end, port) for name in ("tcp", "udp") for end in ("dport", "sport")]
+    return matches if port else [""]
 
 
 def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
@@ -573,7 +576,7 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
         return [("input", "", "isolate"), ("output", "", "isolate")]
     matches = _client_matches(fault.clients) if fault.clients else []
     for address, link in fault.links.items():
-        for port_match in _port_matches(fault):
+        for port_match in _port_matches(fault, address):
             matches += _link_matches(address, link, port_match)
     return matches
 
@@ -598,6 +601,8 @@ def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, 
         matches.append(("output", match, "duplicate %s" % address))
     if link.get("drop"):
         matches.append(("input", source, "drop"))
+    if link.get("drop_outgoing") and "udp" not in port_match:  # the sender of a UDP packet would get an error
+        matches.append(("output", destination if port_match else destination + " meta l4proto tcp", "drop"))
     if link.get("refuse") and "udp" not in port_match:  # whichever end sends first gets a reset
         matches.append(("input", source + " tcp flags & rst == 0", "reset"))
         matches.append(("output", destination + " tcp flags & rst == 0", "reset"))
@@ -666,7 +671,7 @@ def _first_error(output: str) -> str:
     return next((line for line in output.splitlines() if "Error:" in line), output.strip())
 
 
-LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate", lost_replies.VERB)
+LINK_VERBS = ("drop", "drop_outgoing", "refuse", "loss_percent", "bytes_per_s", "duplicate", lost_replies.VERB)
 
 
 def check_links(links: object) -> dict[str, Link]:
@@ -679,7 +684,7 @@ def check_links(links: object) -> dict[str, Link]:
             literal = str(ipaddress.ip_address(address))
         except ValueError:
             raise Refused("links: %r is not an IP address" % address) from None
-        if not isinstance(link, dict) or not link or set(link) - {*LINK_VERBS, *packet_queues.VERBS}:
+        if not isinstance(link, dict) or not link or set(link) - {"port", *LINK_VERBS, *packet_queues.VERBS}:
             raise Refused(
                 "links: %s: must contain one or more of %s" % (address, ", ".join(LINK_VERBS + packet_queues.VERBS))
             )
@@ -693,6 +698,7 @@ def check_links(links: object) -> dict[str, Link]:
             raise Refused("links: %s: duplicate: percent: %r must be above 0 and at most 100" % (address, percent))
         if link.get("loss_percent", 1) > 100:
             raise Refused("links: %s: loss_percent is more than 100" % address)
+        check_port(link.get("port", 1))
         checked[literal] = link
     return checked
 

@@ -21,7 +21,8 @@ from onethrone.nemesis.injector.server import sockets
 
 REPORTED_MIN_MS = 5000
 """A shorter backoff is normal after a partition, and the deadlines of guarantees allow for it."""
-_RETRANSMIT_TIMER = "01"
+_RETRY_TIMERS = ("01", "04")
+"""The retransmit timer, and the probe timer, which takes its place if the sender's own firewall drops the data."""
 
 
 def long_backoffs(addresses: Iterable[str], folder: str = "/proc/net") -> dict[str, int]:
@@ -33,7 +34,7 @@ def long_backoffs(addresses: Iterable[str], folder: str = "/proc/net") -> dict[s
     backoffs: dict[str, int] = {}
     for fields in sockets.rows("tcp", folder):
         timer, _, ticks = fields[5].partition(":")
-        if timer != _RETRANSMIT_TIMER:
+        if timer not in _RETRY_TIMERS:
             continue
         peer = sockets.address(fields[2])
         left_ms = int(ticks, 16) * 1000 // os.sysconf("SC_CLK_TCK")

@@ -59,6 +59,7 @@ class AttachedServer(ServerProcess):
     """A server that somebody else runs, controlled through its `find`, `start` and `hold` commands."""
 
     attached = True
+    find_period_s = FIND_S
 
     def __init__(
         self,
@@ -122,7 +123,7 @@ class AttachedServer(ServerProcess):
         server.
         """
         proc, hold = self.proc, self.definition["hold"]
-        if not self.definition["start"]:
+        if not (self.definition["start"] or self.definition.get("in_pod")):
             raise Refused("%s was not killed, because there is no command to restart it" % self.definition["what"])
         self._requested_stop, self._starting = how, False
         if proc is not None:
@@ -230,7 +231,7 @@ class AttachedServer(ServerProcess):
         while True:
             yield POLL_S
             self.reap()
-            if self.proc is not None or time.monotonic() < searched_at + FIND_S:
+            if self.proc is not None or time.monotonic() < searched_at + self.find_period_s:
                 continue
             starting = self._starting
             with contextlib.suppress(OSError):  # a full disk, say: the next search may find it

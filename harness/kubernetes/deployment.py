@@ -1,0 +1,106 @@
+"""Runs the injectors and helper processes of a run on Kubernetes, and watches what happens to its pods."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import Any
+
+from onethrone.checker.schema import RunOp
+from onethrone.harness.kubernetes import pods
+from onethrone.harness.kubernetes.active_faults import ActiveFaults
+from onethrone.harness.kubernetes.kubectl import KubectlFailed, Object
+from onethrone.harness.kubernetes.replacements import Replacements
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs.attach import AttachedDeployment
+from onethrone.harness.runs.cluster import ConnectedHosts
+from onethrone.harness.systems.attached import AttachedSystem
+
+
+class PodDeployment(AttachedDeployment):
+    """An `AttachedDeployment` whose servers run in pods, which Kubernetes may replace at any time."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        cluster: ConnectedHosts,
+        system: AttachedSystem,
+        directory: str,
+        run: RunOp,
+        monitor: ClusterMonitor,
+    ) -> None:
+        super().__init__(plan, cluster, system, directory, run, monitor)
+        assert cluster.pods is not None
+        self._plan = plan
+        self._pods = cluster.pods
+        self._attached_hosts = cluster.pods.attached
+        self._active_faults = ActiveFaults(cluster.pods, self._injectors)
+        self.faults.send_to_injectors = self._active_faults.send_all
+        self._replacements = Replacements(
+            cluster,
+            self._injectors,
+            self._active_faults,
+            lambda host: self._attach_to([host], plan.time.request_s),
+            self.intake.fail,
+        )
+        self._pod_listeners: list[Callable[[str, Object], None]] = []
+        """Each is called with a host and one of its pods, whenever that pod changes."""
+        self._watchers = contextlib.ExitStack()
+
+    def start_servers(self, deadline_s: float) -> None:
+        """Attaches to the pods, starts our own services except for applications, and starts to watch Kubernetes."""
+        self.installation.unstarted.update(set(self._cluster.services).difference(self._attached_hosts))
+        super().start_servers(deadline_s)
+        self._start(sorted(self.installation.unstarted.difference(self.application_hosts)), deadline_s)
+        self._observe(self._watchers)
+
+    def _observe(self, stack: contextlib.ExitStack) -> None:
+        """Starts everything that watches Kubernetes. It all ends when `stack` is closed."""
+        stack.enter_context(self._pods.kubectl.watching("pods", self._on_pod_change, self._fail))
+        stack.enter_context(self._replacements)
+
+    def _on_pod_change(self, change: str, pod: Object) -> None:
+        """Handles a change to any pod in the namespace under test."""
+        self._replacements.on_change(change, pod)
+        host = self._pods.host_of(pod["metadata"]["uid"])
+        if host in self._attached_hosts:
+            for listener in self._pod_listeners:
+                listener(host, pod)
+        elif host is not None and not pods.is_live(pod):
+            self.intake.fail(host, "something deleted the pod that Onethrone had created for this host")
+
+    def _fail(self, problem: str) -> None:
+        """Makes the run incomplete, because of a problem that does not belong to any host."""
+        self.intake.fail("Kubernetes", problem)
+
+    def stop_servers(self, deadline_s: float) -> None:
+        """Stops watching Kubernetes, and leaves every pod running."""
+        self._check_for_new_members()
+        self._watchers.close()
+        super().stop_servers(deadline_s)
+
+    def _check_for_new_members(self) -> None:
+        """Makes the run incomplete if the cluster has gained a member, which we neither observed nor partitioned."""
+        try:
+            members = pods.members(self._pods.kubectl, self._plan.kubernetes)
+        except KubectlFailed as error:
+            self._fail(str(error))
+            return
+        for pod in members.values():
+            if pod.addresses and self._pods.host_of(pod.uid) is None:
+                self._fail(f"the member {pod.name} was added during the run, so Onethrone could not observe it")
+
+    def _remove(self) -> None:
+        """Stops watching Kubernetes, and then cleans up as usual."""
+        self._watchers.close()
+        super()._remove()
+
+    def _on_event(self, host: str, event: dict[str, Any]) -> None:
+        """Handles the injector events that are specific to pods, and passes the others on."""
+        if event["event"] == "sandbox-changed":
+            self.intake.fail(host, "the kubelet gave the pod a new network, in which network faults have no effect")
+        elif event["event"] == "line-failed" and host in self._active_faults.vacant:
+            return  # the network device has vanished with the pod
+        elif event["event"] != "container-started":
+            super()._on_event(host, event)
