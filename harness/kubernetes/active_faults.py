@@ -97,7 +97,9 @@ class ActiveFaults:
             return {host: InjectorAnswer(False, error=str(error), unknown=True, host=host) for host in hosts}
         wait_s = deadline_s + max(pod.grace_period_s for pod in pods.values())
         with self._changed:
-            has_ended = self._changed.wait_for(lambda: all(pod.uid in self._ended_uids for pod in pods.values()), wait_s)
+            has_ended = self._changed.wait_for(
+                lambda: all(pod.uid in self._ended_uids for pod in pods.values()), wait_s
+            )
         if not has_ended:
             problem = f"a server was still running {wait_s:g} s after its pod was deleted"
             return {host: InjectorAnswer(False, error=problem, unknown=True, host=host) for host in hosts}

@@ -34,7 +34,6 @@ class PodDeployment(AttachedDeployment):
         assert cluster.pods is not None
         self._plan = plan
         self._pods = cluster.pods
-        self._attached_hosts = cluster.pods.attached
         self._active_faults = ActiveFaults(cluster.pods, self._injectors)
         self.faults.send_to_injectors = self._active_faults.send_all
         self._replacements = Replacements(

@@ -177,7 +177,9 @@ class PodHosts:
         """Writes the OpenSSH config that leads to each host's current node."""
         lines = []
         for host in self.names:
-            argv = self._installed.own.argv(*self._exec_arguments(self._node_of(host)), "sh", f"{FOLDER}/login.sh", host)
+            argv = self._installed.own.argv(
+                *self._exec_arguments(self._node_of(host)), "sh", f"{FOLDER}/login.sh", host
+            )
             lines += [f"Host {host}", f"  ProxyCommand {shlex.join(argv).replace('%', '%%')}"]
         lines += ["Host *", "  User root", "  IdentitiesOnly yes", f'  IdentityFile "{self._folder}/key"']
         lines.append(f'  UserKnownHostsFile "{self._folder}/known_hosts"\n')

@@ -60,7 +60,8 @@ class Replacements:
         self._moving = threading.Lock()
         self._stopping = threading.Event()
         self._threads = [
-            threading.Thread(target=self._follow, args=(host,), name=f"pod {host}", daemon=True) for host in self._latest
+            threading.Thread(target=self._follow, args=(host,), name=f"pod {host}", daemon=True)
+            for host in self._latest
         ]
 
     def __enter__(self) -> Replacements:

@@ -12,7 +12,7 @@ import ipaddress
 import json
 import shlex
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -41,6 +41,7 @@ from onethrone.harness.systems.running_releases import OldServer
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.workloads.interface import SocketLike
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.injector.pods import COMMAND as POD_COMMAND
 
 LOG_STREAMER, POLLER = "log", "asker"
 """The names by which a host's injector knows the two helper processes."""
@@ -198,6 +199,7 @@ class AttachedDeployment(Deployment):
     ) -> None:
         super().__init__(plan, cluster, system, directory, run, monitor)
         self._attached = system
+        self._attached_hosts = cluster.pods.attached if cluster.pods else list(cluster.remotes)
         self.files.backlog = system.backlog
         self.intake.skewed = set(cluster.remotes)  # the time zone of their logs is unknown
         for group in system.leader_groups:  # before the time of the first states
@@ -216,26 +218,7 @@ class AttachedDeployment(Deployment):
         what such a line reported, and log readers do not repeat a report. Raises HostError.
         """
         self._cluster.on_each_host(self.installation.upload_files)
-        self._injectors.expect_all(
-            {name: {"do": "start", "server": self._start_definition(name)} for name in self._injectors}, deadline_s
-        )
-        pollers = {name: server.poller for name, server in self.installation.servers.items() if server.poller}
-        self._injectors.expect_all(
-            {
-                name: {
-                    "do": "start",
-                    "server": _helper_definition(
-                        POLLER, pollers[name], self.installation.release_on[name].environment(name)
-                    ),
-                }
-                for name in pollers
-            },
-            deadline_s,
-        )
-        self._injectors.expect_all(
-            {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
-            deadline_s,
-        )
+        self._attach_to(self._attached_hosts, deadline_s)
         states = self._attached.current_states(self.intake.parsers)
         for name, sid in self.intake.sids.items():
             self._monitor.report(name, "started", {"sid": sid}, controller_ns=self._discovered_ns)
@@ -246,15 +229,25 @@ class AttachedDeployment(Deployment):
         self._stream_logs()
         self._status_poller.start()
 
-    def _start_definition(self, name: str) -> dict[str, Any]:
-        """Returns the description from which the injector starts the helper that streams the host's log."""
-        return _helper_definition(LOG_STREAMER, self.installation.servers[name], {})
+    def _attach_to(self, hosts: Sequence[str], deadline_s: float) -> None:
+        """Starts the helper processes on these hosts, and makes their injectors find the servers. Raises HostError."""
+        streamers, pollers, servers = {}, {}, {}
+        for host in hosts:
+            spec = self.installation.specs[host]
+            streamers[host] = {"do": "start", "server": _helper_definition(LOG_STREAMER, spec, {})}
+            if spec.poller:
+                environment = self.installation.release_on[host].environment(host)
+                pollers[host] = {"do": "start", "server": _helper_definition(POLLER, spec.poller, environment)}
+            servers[host] = {"do": "attach", "server": self._attached.injector_spec(host)}
+        for requests in (streamers, pollers, servers):
+            self._injectors.expect_all(requests, deadline_s)
 
     def stop_servers(self, deadline_s: float) -> None:
         """Makes sure that every server is running as it was before the run, and stops the helper processes."""
         self._status_poller.stop()
-        for host, answer in self._injectors.request_all("stop", deadline_s).items():
-            if not answer.ok:
+        self.order.on_shutdown()
+        for host, answer in self._injectors.request_all("stop", deadline_s, stop_s=0).items():
+            if not answer.ok and host in self._attached_hosts:
                 self.intake.fail(host, f"the server could not be restored to its original state: {answer.error}")
         for program in (LOG_STREAMER, POLLER):
             self._injectors.request_all("stop", deadline_s, name=program)
@@ -332,11 +325,13 @@ def run_script(cluster: ConnectedHosts, host: str, directory: str, env: Mapping[
 
 def find_running(plan: Plan, cluster: ConnectedHosts) -> dict[str, RunningServer]:
     """Returns the running servers that the plan attaches to, by host. Raises UsageError or HostError."""
+    if cluster.pods:
+        return find_servers({host: cluster.remotes[host] for host in cluster.pods.attached}, cluster.privilege, None)
     return find_servers(cluster.remotes, cluster.privilege, plan.attach)
 
 
 def find_servers(
-    remotes: Mapping[str, Remote], privilege: Mapping[str, str], attach: AttachPlan
+    remotes: Mapping[str, Remote], privilege: Mapping[str, str], attach: AttachPlan | None
 ) -> dict[str, RunningServer]:
     """Returns the running server on each host. Raises UsageError that lists each host without one, or HostError."""
 
@@ -349,9 +344,14 @@ def find_servers(
     return {host: server for host, server in servers.items() if isinstance(server, RunningServer)}
 
 
-def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer | str:
-    """Returns the server that `attach` describes on the host, or the reason why none was found. Raises HostError."""
-    criteria = {key: value.replace("{host}", remote.name) for key, value in msgspec.structs.asdict(attach).items()}
+def find_server(remote: Remote, privilege: str, attach: AttachPlan | None) -> RunningServer | str:
+    """Returns the server that `attach` describes on the host, or the reason why none was found. Raises HostError.
+
+    If `attach` is None, the host is a Kubernetes pod, and knows the server's container.
+    """
+    criteria = {"pod": shlex.join(POD_COMMAND)}
+    if attach is not None:
+        criteria = {key: value.replace("{host}", remote.name) for key, value in msgspec.structs.asdict(attach).items()}
     argv = remote.limited(DEADLINE_S, "python3", "-", json.dumps(criteria))
     source = Path(find_server_on_host.__file__).read_bytes()
     result = remote.run(privilege + argv, input=source, deadline_s=DEADLINE_S + 3, idempotent=True)
@@ -408,6 +408,7 @@ def find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningSe
             "program": facts["program"],
             "start": None if facts["no_start"] else facts["start"],
             "hold": facts["hold"],
+            "in_pod": attach is None,
         },
         irreversible={key: reason for key in ("start", "network") if (reason := facts.get(f"no_{key}", ""))},
     )

@@ -28,6 +28,7 @@ from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, PowerCo
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECT_DEADLINE_S, CONNECTING_AT_ONCE, UNREACHABLE, Remote
+from onethrone.harness.kubernetes.hosts import PodHosts, pod_hosts
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
 from onethrone.harness.process import signals
@@ -37,7 +38,7 @@ from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.services import containers_by_host, describe_service, shared_volumes
 from onethrone.harness.terminal.progress import Progress
-from onethrone.nemesis.fault_types.backends import RESOLVER, Backend
+from onethrone.nemesis.fault_types.backends import POD, RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
 
 LOGIN_S = 3.0
@@ -68,6 +69,8 @@ class ConnectedHosts:
     """The hosts of `Profile.services`, in its order."""
     alike: bool = False
     """Whether the hosts were just created from the same files, so that checking one of them is enough."""
+    pods: PodHosts | None = None
+    """On Kubernetes, the pods behind the hosts."""
 
     @property
     def servers(self) -> list[str]:
@@ -109,7 +112,34 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
     Raises UsageError, with one reason per line, if the hosts cannot be used: consent is missing, a host is unusable,
     two hosts cannot reach each other, or a port is taken.
     """
-    consent.check(plan.hosts)
+    consent.check_plan(plan)
+    open_hosts = _open_pods if plan.kubernetes.enabled else _open_machines
+    with open_hosts(plan, progress, keep) as cluster:
+        yield cluster
+
+
+@contextlib.contextmanager
+def _open_pods(plan: Plan, progress: Progress, keep: bool) -> Iterator[ConnectedHosts]:
+    """Implements `open_cluster` on Kubernetes, where the API tells us the hosts' addresses."""
+    services = tuple(service_hosts(plan, system_of(plan)).values())
+    with pod_hosts(plan, services, progress, keep=keep) as pods:
+        progress.log(f"connecting to {', '.join(pods.names)}")
+        # All hosts have the programs of our image, so it is enough to check one of them.
+        [report] = check_hosts(pods.names[:1], pods.ssh_config, plan.hosts.ssh, is_new_lab=True)
+        _refuse_unusable([report])
+        common = {
+            **report.capabilities,
+            **clock_permission.capabilities(report.facts, False),
+            **client.capabilities(None, report.host),
+        }
+        capabilities = dict.fromkeys(pods.names, common) | dict.fromkeys(pods.attached, common | {POD.name: ""})
+        with connected(pods.names, pods.ssh_config, plan.hosts.ssh) as (remotes, privilege):
+            yield ConnectedHosts(remotes, pods.addresses, capabilities, privilege, services=services, pods=pods)
+
+
+@contextlib.contextmanager
+def _open_machines(plan: Plan, progress: Progress, keep: bool) -> Iterator[ConnectedHosts]:
+    """Implements `open_cluster` for a lab, containers, virtual machines and the user's own hosts."""
     own, spec = host_spec(plan.hosts), spec_with_services(plan)
     services = spec.names[len(spec_with_spares(plan.hosts).names) :]
     with contextlib.ExitStack() as stack:

@@ -514,7 +514,9 @@ def _line_rules(fault_id: str, fault: NetFault, line: delay_line.DelayLine) -> l
         matches = (
             []
             if on_loopback
-            else [_destination_match(address) + port for address in fault.links for port in _port_matches(fault, address)]
+            else [
+                _destination_match(address) + port for address in fault.links for port in _port_matches(fault, address)
+            ]
         )
         if fault.clients:
             matches += _client_traffic(fault.clients, on_loopback)
