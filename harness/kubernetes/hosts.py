@@ -7,7 +7,7 @@ That path does not use the pod's network, so no fault can break it. A run has th
 - An *attached* host is one of the user's pods in the namespace under test: a member, a Sentinel or an operator.
 - A *client* host is an empty pod of ours, from which applications get their requests.
 - An *external* host stands for the API server, or for a pod in another namespace. We never enter those. The host is a
-  placeholder that has their addresses, so that the other hosts can be isolated from them (`harness.kubernetes.network`).
+  placeholder that has their addresses, so that other hosts can be isolated from them (`harness.kubernetes.network`).
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from onethrone.nemesis.injector.pods.host_folders import LOGIN_SCRIPT, HostPod
 
 @contextlib.contextmanager
 def pod_hosts(plan: Plan, services: Sequence[str], progress: Progress, *, keep: bool) -> Iterator[PodHosts]:
-    """Installs what the plan names, and yields the hosts of its members and of `services` for the duration of the block.
+    """Installs what the plan names, and yields the hosts of its members and of `services` during the block.
 
     Raises UsageError or KubectlFailed.
     """

@@ -2,7 +2,7 @@
 
     python3 - '{"unit": "zookeeper.service"}' < find_server_on_host.py
 
-The request names one of `unit`, `container`, `pid_file` and `pod`, and may have a `start` command and a `log` file. With
+The request names one of `unit`, `container`, `pid_file` and `pod`, and may have `start` and `log`. With
 only `log`, it finds the server in a container that a run has started. The answer is a JSON object that describes the
 server, or has a sentence in `error`.
 """
@@ -148,7 +148,7 @@ def describe_pid_file(path: str, start: str) -> dict[str, Any]:
 
 
 def describe_pod(command: list[str]) -> dict[str, Any]:
-    """Returns the server in this host's Kubernetes pod. `command` runs `nemesis.injector.pods`. Raises ServerNotFound."""
+    """Returns the server in this host's pod. `command` runs `nemesis.injector.pods`. Raises ServerNotFound."""
     first_pid = run(*command, "pid")
     if not first_pid:
         raise ServerNotFound("the pod's container is not running")
@@ -223,25 +223,24 @@ def describe_contained_server() -> dict[str, Any]:
     return {"what": "its container", "pid": pid, "find": [], "start": [], "hold": None, "no_start": ""}
 
 
+def describe(request: dict[str, str]) -> dict[str, Any]:
+    """Returns the PID of the server that the request names, and the commands that control it. Raises ServerNotFound."""
+    if request.get("pod"):
+        return describe_pod(shlex.split(request["pod"]))
+    if request.get("unit"):
+        return describe_unit(request["unit"])
+    if request.get("container"):
+        return describe_container(request["container"])
+    if request.get("pid_file"):
+        return describe_pid_file(request["pid_file"], request.get("start", ""))
+    return describe_contained_server()
+
+
 def find(request: dict[str, str]) -> dict[str, Any]:
     """Finds the server that the request names, and returns its PID, command line, ports and log. Raises NotFound."""
-
-    def probe() -> dict[str, Any]:
-        if request.get("pod"):
-            return describe_pod(shlex.split(request["pod"]))
-        if request.get("unit"):
-            return describe_unit(request["unit"])
-        if request.get("container"):
-            return describe_container(request["container"])
-        return (
-            describe_pid_file(request["pid_file"], request.get("start", ""))
-            if request.get("pid_file")
-            else describe_contained_server()
-        )
-
-    facts = probe()
+    facts = describe(request)
     time.sleep(STEADY_S)
-    if probe()["pid"] != facts["pid"]:
+    if describe(request)["pid"] != facts["pid"]:
         raise ServerNotFound("{} is unstable: it has just restarted".format(facts["what"]))
     pid, log = facts["pid"], request.get("log")
     try:
