@@ -8,6 +8,7 @@ import tempfile
 from pathlib import Path
 
 from onethrone.harness.hosts.provision.images import BUILD_DEADLINE_S
+from tests.recall import libraries
 from tests.support import images, patroni
 from tests.support.kubernetes_cluster import Cluster
 
@@ -21,3 +22,10 @@ def load_into(cluster: Cluster) -> None:
         cluster.load_archive(archive)
     for image in (images.busybox(), images.etcd(), images.python(), images.redis(), patroni.image()):
         cluster.load(image)
+
+
+def planted_bugs() -> images.Image:
+    """Builds the server of `tests/recall/etcd-raft`, and returns an image with it. This needs Go."""
+    build = libraries.BUILDS / "etcd-raft"
+    libraries.build(libraries.HERE / "etcd-raft", build)
+    return images.busybox().derive("kv", {"/usr/local/bin/kv": (build / "kv").read_bytes()})

@@ -1,0 +1,2 @@
+# Lets you try a change to these manifests as a Kustomize overlay.
+resources: [etcd.yaml]

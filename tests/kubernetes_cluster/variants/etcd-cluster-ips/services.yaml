@@ -1,0 +1,23 @@
+apiVersion: v1
+kind: Service
+metadata: {name: peer-etcd-0}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: etcd-0}
+  ports: [{port: 2380}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: peer-etcd-1}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: etcd-1}
+  ports: [{port: 2380}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: peer-etcd-2}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: etcd-2}
+  ports: [{port: 2380}]
