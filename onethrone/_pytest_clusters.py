@@ -466,6 +466,8 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
     options |= _keywords(config, given, config.invocation_params.dir)
     if config.getoption("onethrone_yes_i_own_these_hosts"):
         options["yes_i_own_these_hosts"] = True
+    if context := config.getoption("onethrone_allow_context"):
+        options["allow_context"] = context
     options = _with_policy(_with_defaults(options, defaults), config)
     scope = options.pop("scope", "function")
     if scope not in tuple(SCOPES):

@@ -53,6 +53,7 @@ _POLICY = {
 }
 _OLD_OPTIONS = {old: new for old, new in _old_names.OPTIONS.items() if old.startswith("--onethrone-")}
 _UPLOAD = "For a test from a packed run: supply a file or folder that `onethrone pack` left out. Can be repeated."
+_CONTEXT = "Run Kubernetes plans on this kubeconfig context. This confirms that you may inject faults there."
 _CONSENT = "Allow faults on hosts that Onethrone did not create. This confirms that you have the owner's permission."
 
 
@@ -70,6 +71,7 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
         group.addoption(f"--onethrone-{name.replace('_', '-')}", action="append", metavar="CODES", help=text)
         parser.addini(f"onethrone_{name}", text, type="linelist")
     group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
+    group.addoption("--onethrone-allow-context", metavar="NAME", help=_CONTEXT)
     group.addoption("--onethrone-upload", action="append", metavar="PATH", help=_UPLOAD)
     for option in _OLD_OPTIONS:
         group.addoption(option, help=argparse.SUPPRESS)

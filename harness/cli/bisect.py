@@ -34,7 +34,7 @@ from onethrone.harness.cli.options import (
 )
 from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan import checks, supplies, system_option, trust, warning_policy
-from onethrone.harness.plan.file import load
+from onethrone.harness.plan.file import is_on_kubernetes, load
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, system_of
@@ -227,6 +227,11 @@ def _new_bisection(
     from onethrone.harness.series.bisect.versions import PLACEHOLDER, Installer
 
     file = schedule_file(run)
+    if is_on_kubernetes(file.parent):
+        raise UsageError(
+            f"{run}: Onethrone cannot download other releases for a run on Kubernetes, where your images decide",
+            remedy=f"Change the image, and repeat the faults with `onethrone run --plan YOUR_PLAN --schedule {run}`.",
+        )
     supplied = supplies.Supplies.of(options)
     supplies.refuse_other_settings(supplied.settings, file.with_name("plan.toml"))
     plan, _ = source_plan(None, run, str(options.get("hosts", "")), trust_of(options), supplied)

@@ -61,6 +61,7 @@ from onethrone.harness.plan import (
     application_files,
     application_options,
     candidate_options,
+    kubernetes_copies,
     system_option,
     trust,
     warning_policy,
@@ -73,7 +74,7 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
-from onethrone.harness.runs.options import limits_of
+from onethrone.harness.runs.options import limits_of, pods_are_hosts, with_pods
 from onethrone.harness.systems import registry
 from onethrone.harness.terminal.progress import Progress, current
 from onethrone.nemesis import SEED_MAX
@@ -188,6 +189,7 @@ class _Options:
     "ssh_config",
     "start_timeout_s",
     *SAFETY,
+    "allow_context",
     *_LIMIT_OPTIONS,
     *POLICY,
     time_limit_s="The length of each run. Default: 120 s, or longer for systems with slow failovers.",
@@ -220,6 +222,8 @@ def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
       onethrone campaign --system compose.yaml --application shop.toml
       # Test your own program, which holds a lock in etcd
       onethrone campaign --store etcd --candidate ./my-operator --for 1h
+      # Test the Kubernetes deployment that a run's plan describes
+      onethrone campaign k8s.toml --allow-context kind-test --for 2h
       # Save the settings as a plan that you can edit, then run the plan
       onethrone campaign --init nightly.toml --system etcd
       onethrone campaign nightly.toml
@@ -295,6 +299,8 @@ def _start(options: _Options) -> int:
     """Plans and runs a new campaign, or only prints its forecast with --dry-run. Returns the exit code."""
     with _ending_in_time(options.length_s, options.started_at):  # this may boot a Compose file
         plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
+    if "allow_context" in options.run_options and not plan.kubernetes.enabled:
+        raise UsageError("--allow-context needs a plan with a [kubernetes] table", remedy="See docs/kubernetes.md.")
     plan = warning_policy.with_options(plan, options.run_options)
     plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
     time_limits.refuse_if_too_short(plan)
@@ -346,6 +352,8 @@ def _opening(plan: plans.CampaignPlan) -> str:
     names = dict.fromkeys(plans.system_label(target.system_name) for target in plan.targets)
     own = [hosts for hosts in dict.fromkeys(plan.hosts.ensembles) if not provisioners.parse(hosts).provisioned]
     hosts = f" on {join_with_and(own)}" if own else ""
+    if plan.kubernetes.enabled:
+        hosts = f" on the Kubernetes context {plan.kubernetes.context}"
     return f"testing {join_with_and(list(names))}{hosts} for {durations.text(plan.length_s)}"
 
 
@@ -423,7 +431,8 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
     from onethrone.harness.runs import consent
 
     path = folder / PLAN
-    plan = plans.load(path, trust.Trust("trust" in options.run_options), resumed=folder)
+    trusted = trust.Trust("trust" in options.run_options)
+    plan = plans.load(path, trusted, resumed=folder, with_pods=partial(_with_pods, options, path))
     plan = plans.with_limits(plan, limits_of(options.run_options))
     if options.dry_run:
         return plan
@@ -451,9 +460,21 @@ def _new_plan(options: _Options) -> plans.CampaignPlan:
             remedy=_NAME_YOUR_SYSTEM,
         )
     trusted = trust.Trust("trust" in options.run_options)
-    return plans.load(
-        options.path or DEFAULT, trusted, changes=options.plan_keys(), describe=partial(_prepared_system, options)
-    )
+    path = options.path or DEFAULT
+    describe, find_pods = partial(_prepared_system, options), partial(_with_pods, options, path)
+    return plans.load(path, trusted, changes=options.plan_keys(), describe=describe, with_pods=find_pods)
+
+
+def _with_pods(options: _Options, path: Path, run: Plan) -> Plan:
+    """Returns the Kubernetes plan from `path` with its pods as hosts. Raises UsageError, also for missing consent."""
+    if options.hosts:
+        raise pods_are_hosts()
+    if options.scheduler or (options.jobs or 1) > 1:
+        option = "--scheduler" if options.scheduler else "--jobs"
+        raise UsageError(
+            "a campaign on Kubernetes does one run at a time, from this machine", remedy=f"Remove {option}."
+        )
+    return with_pods(run, options.run_options, path, dry_run=options.dry_run)
 
 
 def _prepared_system(options: _Options, system: str, times: TimePlan) -> str:
@@ -529,8 +550,10 @@ def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans
     try:
         (run_folder.path / "runs").mkdir()
         targets = tuple(_with_copy(target, run_folder.path / "systems" / target.name) for target in plan.targets)
-        plan = msgspec.structs.replace(plan, targets=targets)
+        kubernetes = kubernetes_copies.with_copies(plan.kubernetes, run_folder.path)
+        plan = msgspec.structs.replace(plan, targets=targets, kubernetes=kubernetes)
         trust.write(run_folder.path / PLAN, plan.to_toml())
+        plan = msgspec.structs.replace(plan, kubernetes=kubernetes.with_paths(run_folder.path))
         (run_folder.path / journal.FILE).touch()  # whoever follows a link to a campaign finds its journal
         run_folder.begin()
     except OSError as error:

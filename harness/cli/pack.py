@@ -71,6 +71,9 @@ def _run_instructions(packed: Pack, run: Path) -> Iterator[str]:
     if packed.needed or _has_unsafe_values(run):
         yield f"the recipient can review what it executes with: {command} --dry-run"
         command += " --trust"
+    if plan_file.is_on_kubernetes(run):
+        yield "the pack does not include container images; the recipient's cluster needs yours and Onethrone's"
+        command += " --allow-context THEIR_CONTEXT"
     yield f"the recipient can run it with: {command}"
 
 

@@ -134,7 +134,7 @@ class _Options:
     default=1,
     help="On hosts: accept a smaller set of faults once N of its tries have failed.",
 )
-@flags("start_timeout_s", *SAFETY, *POLICY, **SUPPLIES)
+@flags("start_timeout_s", *SAFETY, "allow_context", *POLICY, **SUPPLIES)
 @RESULTS
 @JSON
 @QUIET

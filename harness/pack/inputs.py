@@ -30,8 +30,9 @@ from onethrone.harness import UsageError, masking
 from onethrone.harness.filesystem import files
 from onethrone.harness.formats import toml
 from onethrone.harness.pack import detection
-from onethrone.harness.plan import left_out, original_system, supplies
+from onethrone.harness.plan import kubernetes_copies, left_out, original_system, supplies
 from onethrone.harness.plan.application import COPIES, VARIABLE
+from onethrone.harness.plan.kubernetes import FILE_KEYS
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
 from onethrone.harness.results import shrink_file
 from onethrone.harness.systems import notation
@@ -166,6 +167,7 @@ class Inputs:
             self._mark_uploads(system, settings)
         for plan in self._of_kind("plan"):
             self._mark_application_files(plan)
+            self._mark_kubernetes_files(plan)
         for compose in self._of_kind("compose"):
             for path in copies.mounts_left_behind(compose.path):
                 if not MARKER.search(path):
@@ -260,6 +262,24 @@ class Inputs:
                 elif _is_secret_copy(path, name, name):
                     self.dropped.add(self._names[path])
                     application["files"][name] = self._file_item(Path(name), name, path).marker
+
+    def _mark_kubernetes_files(self, plan: _Input) -> None:
+        """Removes the sender's context from `[kubernetes]`, and marks the files that the run did not copy, in place."""
+        table = plan.data.get("kubernetes")
+        if not isinstance(table, dict):
+            return
+
+        def marked(path: str) -> str:
+            if not os.path.isabs(path) or "\0" in path:
+                return path
+            if path != table.get("directory") and not mounts.why_forbidden(path):
+                for file in kubernetes_copies.files_in(Path(path)):
+                    self.in_files |= kubernetes_copies.secrets_in(sources.text_of(file))
+            return self._file_item(Path(path)).marker
+
+        table |= {key: left_out.map_texts(table[key], marked) for key in (*FILE_KEYS, "directory") if key in table}
+        table.pop("context", None)
+        table.pop("allowed_context", None)
 
     def _original_folder(self, system: Path) -> Path:
         """Returns the folder to which a system file's paths were relative before the run copied the file.

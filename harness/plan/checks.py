@@ -32,6 +32,7 @@ from onethrone.harness.plan import (
     warning_policy,
 )
 from onethrone.harness.plan.hosts import address_problems, host_spec
+from onethrone.harness.plan.kubernetes import table_problems
 from onethrone.harness.plan.options import OPTIONS
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
@@ -101,6 +102,8 @@ def problems(plan: Plan) -> list[Problem]:
     """Returns everything that is wrong with a plan. This loads the system under test."""
     if incomplete := _left_out_problems(plan):
         return incomplete
+    if mistakes := kubernetes_problems(plan):  # the pods cannot be found, so there are no hosts to check
+        return mistakes
     ensemble = plan.ensemble
     result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
     result += [
@@ -248,6 +251,39 @@ def _attach_problems(plan: Plan) -> list[Problem]:
     return result
 
 
+def kubernetes_problems(plan: Plan) -> list[Problem]:
+    """Returns the mistakes in `[kubernetes]`, and the other keys that conflict with it. It needs no hosts."""
+    if not plan.kubernetes.enabled:
+        return []
+    result = [*table_problems(plan.kubernetes), *_leader_source_problems(plan)]
+    if plan.attach.enabled:
+        result.append(Problem("attach", "", "remove this table; to test running pods, set [kubernetes] namespace"))
+    for key, default in msgspec.structs.asdict(HostsPlan()).items():
+        if key not in ("names", "ssh", "directory") and getattr(plan.hosts, key) != default:
+            result.append(Problem("hosts", key, "remove this; on Kubernetes, the pods are the hosts"))
+    fixed = f"remove this; {plan.why_not_configurable}"
+    result += [Problem("ensemble", key, fixed) for key, value in msgspec.structs.asdict(plan.ensemble).items() if value]
+    defaults = extra_options.recorded(registry.load(plan.system).Settings())
+    options = extra_options.recorded(plan.system_settings)
+    return result + [Problem("system", key, fixed) for key, text in options.items() if text != defaults.get(key)]
+
+
+def _leader_source_problems(plan: Plan) -> Iterator[Problem]:
+    """Yields a problem unless a Kubernetes plan has exactly one way to recognize the leader."""
+    has_system = plan.system not in (registry.DEFAULT, getattr(registry, "LABELED", ""))
+    if [has_system, bool(plan.kubernetes.leader_label), bool(plan.kubernetes.leader_lease)].count(True) != 1:
+        message = (
+            'to say how to recognize the leader, set exactly one of these: system = "NAME" at the top of the plan '
+            '(see `onethrone list systems`), leader_label = "role=primary", or leader_lease = "NAME"'
+        )
+        yield Problem("kubernetes", "", message)
+    elif has_system:
+        starts_itself = registry.is_lease(plan.system) or registry.is_compose(plan.system)
+        if starts_itself or not issubclass(registry.load(plan.system), SupportsAttach):
+            remedy = "use a built-in system, a system file, leader_label or leader_lease"
+            yield Problem("", "system", f"{plan.system} cannot be tested in pods; {remedy}")
+
+
 # ---- hosts, voters ---------------------------------------------------------------------------------------------------
 
 
@@ -368,7 +404,7 @@ def has_changing_members(plan: Plan, system: System) -> bool:
 
 def why_fixed_members(plan: Plan, system: System) -> str | None:
     """Returns the reason why a run of this plan cannot have membership changes, or None if it can."""
-    if plan.attach.enabled:
+    if plan.is_attached:
         return MembershipFaultType.not_attached
     if plan.hosts.simulated:
         return "simulated runs do not support membership changes"

@@ -8,9 +8,18 @@ from typing import Any
 
 import msgspec
 
+from onethrone.harness import UsageError
 from onethrone.harness.formats import toml
 from onethrone.harness.formats.toml import KeyPath, Problem
-from onethrone.harness.plan import application_files, checks, original_system, supplies, toml_document, trust
+from onethrone.harness.plan import (
+    application_files,
+    checks,
+    kubernetes_copies,
+    original_system,
+    supplies,
+    toml_document,
+    trust,
+)
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
@@ -32,6 +41,14 @@ def read(path: Path) -> Plan:
     plan = toml_document.decode(toml_document.read(path, Plan), Plan, problems, as_data=True)
     toml.raise_problems(path, problems)
     return _with_paths(plan, path)
+
+
+def is_on_kubernetes(run: Path) -> bool:
+    """Returns True if a run's folder has a readable plan with a `[kubernetes]` table."""
+    try:
+        return bool(toml.read(run / "plan.toml").get("kubernetes"))
+    except UsageError:
+        return False
 
 
 def load(
@@ -77,7 +94,7 @@ def _with_paths(plan: Plan, path: Path) -> Plan:
 
 
 def save(plan: Plan, path: Path) -> None:
-    """Writes a plan, and copies the files of its system and applications next to it, so the folder is self-contained.
+    """Writes a plan, and copies the files of its system, applications and manifests next to it.
 
     The plan is sealed, so it is trusted for this user from now on (`trust.write`). Raises OSError.
     """
@@ -94,6 +111,7 @@ def save(plan: Plan, path: Path) -> None:
         hosts = msgspec.structs.replace(plan.hosts, systems=by_host)
         plan = plan.replace(system=copy.name, system_settings=settings, hosts=hosts)
     plan = plan.replace(applications=application_files.with_copies(plan.applications, path.parent))
+    plan = plan.replace(kubernetes=kubernetes_copies.with_copies(plan.kubernetes, path.parent))
     trust.write(path, plan.to_toml())
 
 
@@ -137,6 +155,8 @@ def _may_follow_from(key_path: KeyPath, key: KeyPath) -> bool:
     if key_path and key_path[0].startswith(f"{toml_document.TARGETS} ") and key_path[:1] == key[:1]:
         key_path, key = key_path[1:], key[1:]
     if key_path == key:
+        return True
+    if key_path[:1] == ("kubernetes",) and key[:1] in (("kubernetes",), ("system",)):
         return True
     if key == ("system",) and key_path[:1] in (("attach",), ("limits",)):
         return True  # these tables were checked against the default system, which supports neither

@@ -11,14 +11,33 @@ members = "app=etcd"
 from __future__ import annotations
 
 import os
+import re
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
+
+from onethrone.harness.formats.toml import Problem
 
 API_SERVER = "api-server"
 """The entry of `coordinators`, and the name of the host, that stands for the Kubernetes API server."""
 DEFAULT_IMAGE = "onethrone.invalid/agent:1"
 """The name has a domain that cannot exist, so a node that lacks the image never pulls a stranger's privileged one."""
+FILE_KEYS = ("manifests", "chart", "values")
+"""The keys whose files a run saves (`harness.plan.kubernetes_copies`)."""
+
+_NAME = r"[a-z0-9][a-z0-9.-]*"
+_SELECTOR = r"[\w!][\w ./=,!()-]*"
+_FORMATS = {
+    # An empty selector would match every pod, and a namespace in `members` would lead faults out of the tested one.
+    "members": (_SELECTOR, 'the label selector of the pods that can become leader, such as "app=etcd"'),
+    "coordinators": (f"({_NAME}:)?{_SELECTOR}", f'a list of "{API_SERVER}", "SELECTOR" or "NAMESPACE:SELECTOR"'),
+    "leader_label": (r"|[\w./-]+=[\w.-]+", 'one label with its value, such as "role=primary"'),
+    "image": (r"\S+", "the name of a container image"),
+    "coordinator_hosts": (_NAME, "a list of pod names"),
+    **dict.fromkeys(("namespace", "container", "leader_lease"), (f"|{_NAME}", "a Kubernetes name in lowercase")),
+}
+"""For each key with a fixed format, its regular expression and its description."""
 
 
 class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -38,6 +57,8 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
     """The Helm release name for `chart`. It is the same in every run, so that pod names repeat."""
     command: str = ""
     """A shell command that installs the system in a fresh namespace."""
+    directory: str = ""
+    """The working directory of `command`. Default: the plan's folder."""
     namespace: str = ""
     """The namespace of pods that are already running, to test instead of installing anything."""
     allow_writes: bool = False
@@ -73,6 +94,11 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
         """True if clients may write test data: in a fresh namespace, or if the user has allowed it."""
         return self.enabled and (self.allow_writes or not self.namespace)
 
+    @property
+    def files(self) -> tuple[str, ...]:
+        """The local files and folders to install, once `with_paths` has told them apart from names and URLs."""
+        return tuple(filter(os.path.isabs, (*self.manifests, self.chart, *self.values)))
+
     def with_paths(self, folder: Path) -> KubernetesPlan:
         """Returns the table with its paths resolved against `folder`. A chart in a repository keeps its name."""
         is_local_chart = self.chart.startswith(".") or (self.chart and os.path.exists(folder / self.chart))
@@ -81,4 +107,40 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
             manifests=tuple(str(folder / path) for path in self.manifests),
             chart=str(folder / self.chart) if is_local_chart else self.chart,
             values=tuple(str(folder / path) for path in self.values),
+            directory=str(folder / self.directory) if self.command else self.directory,
         )
+
+    def map_files(self, change: Callable[[str], str]) -> KubernetesPlan:
+        """Returns the table with `change` applied to the paths of its manifests, local chart and values."""
+        return msgspec.structs.replace(
+            self,
+            manifests=tuple(map(change, self.manifests)),
+            chart=change(self.chart) if os.path.isabs(self.chart) else self.chart,
+            values=tuple(map(change, self.values)),
+        )
+
+
+def table_problems(table: KubernetesPlan) -> Iterator[Problem]:
+    """Yields the missing, conflicting and invalid keys of a `[kubernetes]` table that is not empty."""
+    ways = ("manifests", "chart", "command", "namespace")
+    if len([key for key in ways if getattr(table, key)]) != 1:
+        yield Problem("kubernetes", ", ".join(ways), "set exactly one of these keys")
+    for key, needed in (("values", "chart"), ("directory", "command"), ("allow_writes", "namespace")):
+        if getattr(table, key) and not getattr(table, needed):
+            yield Problem("kubernetes", key, f"remove this key; it only works with `{needed}`")
+    for key, value in msgspec.structs.asdict(table).items():
+        texts = value if isinstance(value, tuple) else [str(value)]
+        for text in texts:
+            if why := _why_invalid(key, text):
+                yield Problem("kubernetes", key, why)
+
+
+def _why_invalid(key: str, text: str) -> str | None:
+    """Returns what is wrong with the value of a key, or with one item of its list, or None if it is valid."""
+    if "\0" in text or text.startswith("-"):
+        return "must not start with '-', or contain a null character"
+    if key in _FORMATS and not re.fullmatch(_FORMATS[key][0], text, re.ASCII):
+        return f"must be {_FORMATS[key][1]}" + (f", not {text!r}" if text else "")
+    if key in (*FILE_KEYS, "directory") and os.path.isabs(text) and not os.path.exists(text):
+        return f"there is no file or folder {text}"
+    return None

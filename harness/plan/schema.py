@@ -107,6 +107,13 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """True if something other than Onethrone starts the servers: their owner, or the kubelet."""
         return self.attach.enabled or self.kubernetes.enabled
 
+    @property
+    def why_not_configurable(self) -> str:
+        """The reason why the settings of attached servers cannot be changed."""
+        if self.kubernetes.enabled:
+            return "the servers' settings come from your manifests or chart, and can only be changed there"
+        return "[attach] cannot reconfigure running servers"
+
     def replace(self, **changes: Any) -> Plan:
         """Returns a copy of the plan with these fields changed."""
         return msgspec.structs.replace(self, **changes)

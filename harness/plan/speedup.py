@@ -41,7 +41,7 @@ def why_no_faster(plan: Plan) -> str:
     """Returns the reason why the speedup cannot be higher than `fastest(plan)`."""
     settings = own_settings(plan)
     if plan.is_attached:
-        return "[attach] cannot reconfigure running servers"
+        return plan.why_not_configurable
     if shortest := timeouts.shortest_values(settings):
         name = min(shortest, key=lambda name: getattr(settings, name) / shortest[name])
         return f"{name} is {getattr(settings, name):g}, and cannot be less than {shortest[name]:g}"

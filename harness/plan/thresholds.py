@@ -20,7 +20,7 @@ def why_cannot_lower(plan: Plan) -> str | None:
     """Returns the reason why none of the system's snapshot or batch thresholds can be lowered, or None if one can."""
     settings = own_settings(plan)
     if plan.is_attached:
-        return "[attach] cannot reconfigure running servers"
+        return plan.why_not_configurable
     if lowered(settings):
         return None
     if marks(settings, Threshold):

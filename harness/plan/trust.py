@@ -31,7 +31,8 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.filesystem import files, provenance
 from onethrone.harness.formats import toml
 from onethrone.harness.hosts import STATE_DIRECTORY
-from onethrone.harness.plan import left_out, supplies
+from onethrone.harness.plan import kubernetes_copies, left_out, supplies
+from onethrone.harness.plan.kubernetes import FILE_KEYS
 from onethrone.harness.plan.options import ANY_TEXT, OPTIONS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
@@ -65,6 +66,8 @@ _DATA = {
     "hosts.names": _HOST,
     "hosts.directory": re.escape(STATE_DIRECTORY),
     "*_s": r"[\d. smhd]+",
+    "kubernetes.context": ANY_TEXT,  # it is used only if the user allows it by name
+    "kubernetes.coordinator_hosts": _HOST,
     "fast_variant_of": ANY_TEXT,
     "workload.writes": ANY_TEXT,
     "applications.name": r"\w[\w.-]*",
@@ -89,6 +92,11 @@ _EFFECTS = {
     "attach.start": "this command runs as root on each host",
     "attach.log": "this file is read as root on each host",
     "attach.*": "faults are injected into this program on each host",
+    **{f"kubernetes.{key}": "this is installed on your cluster, with your permissions" for key in FILE_KEYS},
+    "kubernetes.command": "this command runs on this machine, with access to your kubeconfig",
+    "kubernetes.image": "this image runs as a privileged pod on your cluster's nodes",
+    "kubernetes.namespace": "faults are injected into the pods that already run in this namespace",
+    "kubernetes.members": "faults are injected into these pods",
     "notify.url": "results are sent to this URL, along with the value of any environment variable that it names",
     "install": "this command runs on this machine",
     **dict.fromkeys(("guarantees", "workload.client"), "this Python code runs on this machine"),
@@ -138,6 +146,13 @@ class UnsafeValue(NamedTuple):
         """True if the value is the path of a file or folder that is sent to an application's host."""
         return self.key.startswith("applications.files.") and "\0" not in self.value
 
+    def kubernetes_files(self, folder: Path) -> list[Path]:
+        """Returns the saved manifests, values or chart files that the value names, for a plan in `folder`."""
+        if self.key not in [f"kubernetes.{key}" for key in FILE_KEYS] or "\0" in self.value:
+            return []
+        path = Path(os.path.realpath(folder / self.value))
+        return kubernetes_copies.files_in(path) if os.path.exists(path) and path.is_relative_to(folder) else []
+
     @property
     def reaches_plug_in(self) -> bool:
         """True if merely creating the system under test, as a dry run does, might execute the value or read a user's
@@ -147,7 +162,9 @@ class UnsafeValue(NamedTuple):
             description = Path(notation.file_in(self.value))
             checks = (_depends_on_settings, _configures_plug_in, _names_your_files, _needs_compose)
             return any(check(description) for check in checks)
-        return self.is_system or _matches(self.key, ("system.*", "ensemble.*", "applications.*", _LEFT_OUT))
+        return self.is_system or _matches(
+            self.key, ("system.*", "ensemble.*", "applications.*", "kubernetes.*", _LEFT_OUT)
+        )
 
 
 class Trust(NamedTuple):
@@ -281,6 +298,8 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
             inside = _ssh_lines(folder / item.value)
         elif item.is_application_file and not left_out.items_in(item.value):
             inside = [_text(folder / item.value)]
+        elif saved := item.kubernetes_files(folder):
+            inside = [f"{file.name}:\n{_text(file)}" for file in saved]
         lines += _indented(f"{item.key} = {item.value}", 2)
         if effect:
             lines.append(f"    ({effect})")
@@ -431,7 +450,7 @@ def _links_out(folder: Path) -> Iterator[UnsafeValue]:
 def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with_old_keys: bool = False) -> str:
     """Returns the HMAC of a plan's path, unsafe values and consent, or "" if it has no unsafe values and no consent.
 
-    The seal also covers the content of system files, applications' files and SSH configs in the plan's folder.
+    The seal also covers the content of system files, applications' files, manifests and SSH configs in its folder.
     `with_old_keys` computes the seal as release 0.5 did.
     """
     unsafe, consent = [*unsafe_values(document), *also], _consent(document)
@@ -441,6 +460,7 @@ def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with
     named = [folder / item.value for item in unsafe if item.key == "hosts.ssh_config" or item.is_application_file]
     for description in (folder / notation.file_in(item.value) for item in unsafe if item.is_description):
         named += [description, *_copies(description)]
+    named += [file for item in unsafe for file in item.kubernetes_files(folder)]
     contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]
     if with_old_keys:
         unsafe = [item._replace(key=_old_files.old_name(item.key, _old_names.PLAN_KEYS)) for item in unsafe]

@@ -38,6 +38,7 @@ from onethrone.harness.plan import (
     checks,
     custom,
     guessed_release,
+    kubernetes_copies,
     original_system,
     run_length,
     speedup,
@@ -100,7 +101,7 @@ def plan_of(
     saved_speedup = plan.time.speedup
     plan = system_option.apply(plan, system) if system else plan
     plan = _with_compose_file(plan, options | {"settings": changes}, resources, dry_run)
-    plan = with_pods(plan, options, dry_run=dry_run)
+    plan = with_pods(plan, options, source.plan_file or "", dry_run=dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _with_complete_applications(with_settings(plan, changes), options)
     plan = _checked(_with_service_names(plan), source.plan or "", options)
@@ -116,6 +117,9 @@ def plan_of(
         plan = with_consent(plan, options)
         if source.plan_file and provenance.in_run(source.plan_file):
             notices += original_system.notices(plan)
+            notices += kubernetes_copies.rerun_notices(plan.kubernetes)
+    if options.get("allow_context") and not plan.kubernetes.enabled:
+        notices.append(Message(Option("allow_context"), " has no effect without a plan that has a [kubernetes] table"))
     notices += application_options.notices(plan.applications)
     return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
@@ -262,7 +266,7 @@ def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack,
 
     This may boot the file's services once. Any other plan is returned unchanged.
     """
-    if not (registry.is_compose(plan.system) or registry.member_hosts(plan.system)):
+    if plan.kubernetes.enabled or not (registry.is_compose(plan.system) or registry.member_hosts(plan.system)):
         return plan
     system = boot_compose_once(plan.system, options, resources, dry_run=dry_run)
     plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))
@@ -270,16 +274,17 @@ def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack,
     return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))
 
 
-def with_pods(plan: plans.Plan, options: Options, *, dry_run: bool = False) -> plans.Plan:
+def with_pods(plan: plans.Plan, options: Options, where: Path | str, *, dry_run: bool = False) -> plans.Plan:
     """Returns a Kubernetes plan with its pods as hosts, and any other plan unchanged. Raises UsageError.
 
-    This may install the system once (`harness.kubernetes.host_names`).
+    This may install the system once (`harness.kubernetes.host_names`). `where` is the plan's file.
     """
     if not plan.kubernetes.enabled:
         return plan
     from onethrone.harness.kubernetes import host_names  # too slow to import for shell completion
 
     plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))
+    toml.raise_problems(where, checks.kubernetes_problems(plan))
     if not dry_run:
         consent.check_plan(plan)
     return host_names.with_hosts(with_start_timeout(plan, options), current_progress(), dry_run=dry_run)
@@ -604,6 +609,8 @@ def source_plan(
     plan = load(source, trusted, of_run=saved_plan is not None, supplied=supplied) if source else plans.Plan()
     if not hosts:
         return plan, []
+    if plan.kubernetes.enabled:
+        raise pods_are_hosts()
     notices: list[Text] = []
     tested = run_op.system_under_test(schedule_file(schedule).parent) if schedule and not source else None
     if tested is not None and tested != (plan.system, ""):
@@ -619,6 +626,14 @@ def source_plan(
         count = plural(len(plans.host_names(plan)), "host")
         notices.append(Message(f"the plan's {left_out} omitted, because ", Option("hosts"), f" specifies only {count}"))
     return plan, notices
+
+
+def pods_are_hosts() -> UsageError:
+    """Returns the error for using `hosts` with a Kubernetes plan."""
+    remedy = Message("Remove this option. To use another cluster, add ", Option("allow_context", "NAME"), ".")
+    return UsageError(
+        "this plan runs on Kubernetes, where the pods are the hosts", where=Option("hosts"), remedy=remedy
+    )
 
 
 def _checked(plan: plans.Plan, where: Path | str, options: Options) -> plans.Plan:

@@ -418,12 +418,16 @@ class _Run:
         # Hosts that were created for this run are gone, along with whatever was broken on them.
         if not self.still_broken or (spec.provisioned and not self.keep):
             return None
+        problems = " ".join("; ".join(self.still_broken).split())
+        if (table := self.plan.kubernetes).enabled:
+            if not (table.namespace or self.keep):  # the run's namespace is gone too
+                return None
+            return f"STILL BROKEN: {problems}. Delete these pods with `kubectl delete pod`, so that they are replaced."
         heal = ["onethrone", "heal", "--hosts", ",".join(self.host_names)]
         if spec.ssh_config:
             heal += ["-F", str(spec.ssh_config)]
         if directory != STATE_DIRECTORY:
             heal += ["--directory", directory]
-        problems = " ".join("; ".join(self.still_broken).split())
         return f"STILL BROKEN: {problems}. Fix this by hand, then run `{shlex.join(heal)}`."
 
     def _create_system(

@@ -1,4 +1,4 @@
-"""Recognizes Kubernetes manifests and Helm charts, which Onethrone cannot run, so that errors can suggest alternatives.
+"""Recognizes Kubernetes manifests and Helm charts, so that an error can show the plan that tests them.
 
 A chart's templates are not valid YAML, so files are searched for keys instead of being parsed.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import gzip
+import json
 import os
 import re
 import zlib
@@ -26,19 +27,29 @@ _BY_NAME = {
     **dict.fromkeys(("kustomization.yaml", "kustomization.yml", "Kustomization"), _KUSTOMIZATION),
 }
 _MANIFESTS = (".yaml", ".yml", ".json")
-_REMEDY = (
-    "If the pods elect a leader among themselves, write a Compose file with one service per pod, using the same "
-    "image, command and environment (see docs/compose.md).\n  If the pods compete for a Lease, run `onethrone run "
-    "--store kubernetes --candidate PROGRAM` (see docs/lease-tutorial.md).\n  To analyze a past outage, pass the "
-    "output of `kubectl logs` to `onethrone import` (see docs/incidents.md)."
-)
+_REMEDY = """Save a plan like this as k8s.toml:
+      system = "etcd"         # the server in your pods (see `onethrone list systems`)
+      [kubernetes]
+      {source}
+      members = "app=etcd"    # the label selector of those pods
+  Then run `onethrone run --plan k8s.toml --allow-context YOUR_CONTEXT` (see docs/kubernetes.md)."""
 
 
 def refuse(path: str | Path) -> None:
     """Raises UsageError if this file or folder is meant for Kubernetes. The path need not exist."""
     describe = _describe_folder if os.path.isdir(path) else _describe_file
     if what := describe(Path(path)):
-        raise UsageError(f"this is {what}, which Onethrone cannot run", where=str(path), remedy=_REMEDY)
+        remedy = _REMEDY.format(source=_plan_line(Path(path), what))
+        raise UsageError(f"this is {what}, which needs a plan and a Kubernetes cluster", where=str(path), remedy=remedy)
+
+
+def _plan_line(path: Path, what: str) -> str:
+    """Returns the line of a `[kubernetes]` table that installs `path`, which `what` describes."""
+    if "Helm" in what:
+        charts = [folder for folder in (path, *path.parents[:2]) if os.path.isfile(folder / "Chart.yaml")]
+        chart = path if path.suffix.endswith("gz") else next(iter(charts), Path("YOUR_CHART"))
+        return f'chart = {json.dumps(str(chart))}    # if needed, add values = ["FILE"]'
+    return f"manifests = [{json.dumps(str(path.parent if path.name in _BY_NAME else path))}]"
 
 
 def _describe_folder(folder: Path) -> str:

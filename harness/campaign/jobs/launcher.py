@@ -57,7 +57,8 @@ class JobLauncher:
         A run that `may_download` or build its system gets much longer to prepare its hosts.
         """
         limits = self._limits
-        hosts_s = max(limits.hosts_s, DEADLINES.hosts_s) if may_download else limits.hosts_s
+        is_slow = may_download or run.kubernetes.enabled  # an installation has its own timeout
+        hosts_s = max(limits.hosts_s, DEADLINES.hosts_s) if is_slow else limits.hosts_s
         deadlines = RunDeadlines(length_s, hosts_s, limits.slack_s, limits.check_s, limits.end_s)
         return RunProcess(run, folder, folder, deadlines, in_campaign=True, end_by=end_by)
 

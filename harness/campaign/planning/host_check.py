@@ -43,7 +43,8 @@ def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
 
     Raises UsageError with everything that makes an ensemble unusable, one problem per line.
     """
-    consent.check_all(hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
+    if not plan.kubernetes.enabled:  # `open_cluster` checks the consent for a context
+        consent.check_all(hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
     errors: list[UsageError] = []
     lacking: dict[str, str] = {}
     inspected: dict[Hashable, Capabilities] = {}
@@ -53,7 +54,8 @@ def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
             with working(f"checking {ensemble}", usually_s=USUALLY_S):
                 lacking |= _check_ensemble(plan, ensemble, inspected)
         except (UsageError, HostError) as error:
-            errors.append(first_runs.with_location(f"[hosts] ensembles: {ensemble}", error))
+            where = "[kubernetes]" if plan.kubernetes.enabled else f"[hosts] ensembles: {ensemble}"
+            errors.append(first_runs.with_location(where, error))
     _raise_combined(errors)
     return lacking
 

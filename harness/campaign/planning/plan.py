@@ -35,6 +35,7 @@ from msgspec import Meta
 from onethrone.checker import synonyms
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness import UsageError
+from onethrone.harness.campaign.planning.kubernetes import campaign_document
 from onethrone.harness.formats import durations, toml
 from onethrone.harness.formats.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts import STATE_DIRECTORY
@@ -56,6 +57,7 @@ from onethrone.harness.plan import (
 from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.file import independent_problems
 from onethrone.harness.plan.hosts import address_problems, with_host_spec
+from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.options import (
     DAY_S,
     WEEK_S,
@@ -275,6 +277,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """The first seed. Each run uses the next one."""
     length: str = "8h"
     hosts: HostsSection = HostsSection()
+    kubernetes: KubernetesPlan = KubernetesPlan()
     fault_sets: FaultSets = msgspec.field(default_factory=lambda: {"all": ()})
     """Named lists of fault types. An empty list selects every fault type that the hosts support."""
     targets: tuple[Target, ...] = (Target(),)
@@ -349,18 +352,21 @@ def load(
     resumed: Path | None = None,
     changes: Document | None = None,
     describe: Callable[[str, TimePlan], str] = lambda system, time: system,
+    with_pods: Callable[[Plan], Plan] = lambda run: run,
 ) -> CampaignPlan:
     """Reads and fully validates a plan in order to run it. The keys in `changes` override those in the file.
 
     `describe` is called with each system and the plan's `[time]`, and returns the system to use instead, such as the
-    complete system file for a Compose file. See `trust.admit` for the other arguments. Raises UsageError with all
-    problems, one per line.
+    complete system file for a Compose file. `with_pods` finds the hosts of a Kubernetes plan. See `trust.admit` for the
+    other arguments. Raises UsageError with all problems, one per line.
     """
     remedy = f"Create a plan with `onethrone campaign --init {path} --system NAME`."
     parsed = toml_document.read(path, CampaignPlan, remedy)
     document = trust.admit(path, parsed, trusted, resumed=resumed)
     _check_needs_no_simulator(document, path)
     document = _without_old_keys(document)
+    if document.get("kubernetes"):
+        document = campaign_document(document, path, with_pods)
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
@@ -464,6 +470,8 @@ def local_ensembles(plan: CampaignPlan) -> list[str]:
 
 def with_consent(plan: CampaignPlan) -> CampaignPlan:
     """Returns a copy of the plan that allows fault injection on all of its existing hosts."""
+    if plan.kubernetes.enabled:
+        return plan
     specs = [spec_of(plan, ensemble) for ensemble in plan.hosts.ensembles]
     allowed = tuple(name for spec in specs if not spec.provisioned for name in spec.names)
     return with_hosts(plan, allowed=allowed)
@@ -581,6 +589,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         system=target.system,
         system_settings=target.system_settings,
         hosts=msgspec.structs.replace(hosts, systems=target.systems),
+        kubernetes=plan.kubernetes,
         ensemble=target.ensemble,
         time=msgspec.structs.replace(
             plan.time, limit_s=target.limit_s or plan.time.limit_s, speedup=target.speedup or 1.0

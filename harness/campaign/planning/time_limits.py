@@ -110,7 +110,8 @@ class RunLength:
 
         `took_s` is its total duration, of which at most `SETUP_MAX_S` beyond its history's length `history_s` counts.
         """
-        self._overheads_s.append(min(took_s, history_s + SETUP_MAX_S) - limit_s)
+        setup_max_s = math.inf if self._run.kubernetes.enabled else SETUP_MAX_S  # each run installs the system again
+        self._overheads_s.append(min(took_s, history_s + setup_max_s) - limit_s)
 
     def fits(self, left_s: float) -> bool:
         """Returns True if a run can finish within `left_s` seconds, if necessary with a shorter time limit."""

@@ -95,6 +95,9 @@ class LiveController:
         sys.path += [folder for folder in import_path if folder not in sys.path]
         with contextlib.ExitStack() as resources:
             plan, notices = plan_of(options, resources)
+            if plan.kubernetes.enabled:
+                remedy = "Use `onethrone.run(plan=..., schedule=...)` instead."
+                raise UsageError("a live cluster cannot run on Kubernetes", remedy=remedy)
             plan = _with_custom_code(plan, custom_code)
             _refuse_schedule(plan)
             for notice in notices:

@@ -37,7 +37,7 @@ import msgspec
 import tomli_w
 
 from onethrone.checker.plural import plural
-from onethrone.harness.plan import application_files, custom, left_out, original_system, trust
+from onethrone.harness.plan import application_files, custom, kubernetes_copies, left_out, original_system, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.original_system import Original
 from onethrone.harness.plan.schema import Plan
@@ -145,6 +145,10 @@ _WARN_OF_APPLICATION_COPY = """\
     remedy = "To test your current code, change `application` in this test's marker."
     warnings.warn(f"This test runs a saved copy of the application, in {HERE}. {remedy}", stacklevel=1)
 """
+_WARN_OF_MANIFEST_COPY = """\
+    remedy = "To test your current manifests, set `plan` in this test's marker to your own plan."
+    warnings.warn(f"This test installs saved copies of the manifests, in {HERE}. {remedy}", stacklevel=1)
+"""
 
 
 def runs_needed(failures: int, runs: int) -> int:
@@ -210,7 +214,15 @@ def _write(
         )
     if plan.applications:
         keywords.append(f"application={_application_source(plan, code, folder)},")
-    if rest := _rest_of_plan(plan):
+    preparation = code.preparation() + (_WARN_OF_APPLICATION_COPY if _has_saved_applications(plan) else "")
+    rest = _rest_of_plan(plan)
+    if plan.kubernetes.enabled:
+        table = kubernetes_copies.with_copies(plan.kubernetes, folder)
+        if table != plan.kubernetes:
+            preparation += _WARN_OF_MANIFEST_COPY
+        table = msgspec.structs.replace(table, context="", allowed_context="", allow_writes=False)
+        rest["kubernetes"] = msgspec.to_builtins(table)
+    if rest:
         trust.write(file.with_suffix(".toml"), tomli_w.dumps(rest))
         keywords.append(f"plan=HERE / {_literal(file.with_suffix('.toml').name)},")
     runs = runs_needed(case.failures, case.runs)
@@ -237,7 +249,7 @@ def _write(
         keywords=textwrap.indent("\n".join(keywords), "    "),
         name=_identifier(f"no_{warning}") if warning else f"{_identifier(subject)}_holds",
         fixtures="onethrone_options" + (", monkeypatch" if code.files else ""),
-        preparation=code.preparation() + (_WARN_OF_APPLICATION_COPY if _has_saved_applications(plan) else ""),
+        preparation=preparation,
     )
     file.write_text(text, encoding="utf-8")
     return file
@@ -439,7 +451,10 @@ def _keywords(plan: Plan, code: _UserCode) -> Iterator[str]:
     """Yields source lines for the pytest marker's arguments: hosts, seed, SSH config, checks and workload."""
     spec = host_spec(plan.hosts)
     consent = "" if spec.provisioned else "  # requires --onethrone-yes-i-own-these-hosts"
-    yield f"hosts={_literal(spec.text if spec.provisioned else ','.join(spec.names))},{consent}"
+    if plan.kubernetes.enabled:
+        yield "# requires --onethrone-allow-context NAME"
+    else:
+        yield f"hosts={_literal(spec.text if spec.provisioned else ','.join(spec.names))},{consent}"
     yield f"seed={plan.seed},"
     paths = {"ssh_config": plan.hosts.ssh_config, "guarantees": plan.guarantees, "workload": plan.workload.client}
     yield from (f"{keyword}={code.literal(value)}," for keyword, value in paths.items() if value)
