@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from onethrone.checker import marked_leaders
 from onethrone.checker.facts import replicas, sizes
 from onethrone.checker.facts.conditions import NOBODY, certain_majority, conditions, converged, leaders
 from onethrone.checker.facts.intervals import Intervals
@@ -46,6 +47,8 @@ def stats(table: Table) -> dict[str, int]:
 
 def count_among_servers(table: Table) -> int:
     """Returns how often a verified fault took a group's leader away and a different server replaced it."""
+    if table.run.replication and table.run.replication.marker:
+        return marked_leaders.count_failovers(table)
     healthy_leaders = leaders(table).combine(
         certain_majority(table), lambda hosts, majority: hosts & majority.hosts if majority else NOBODY
     )

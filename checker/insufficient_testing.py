@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from onethrone.checker import catalog, run_stats
+from onethrone.checker import catalog, marked_leaders, run_stats
 from onethrone.checker.facts import clients, members, services, uncertainties
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.fact import IMPAIRING
@@ -67,6 +67,7 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     if table.run.faults_known:
         if table.run.lease is None:
             yield from _server_reasons(table)
+            yield from marked_leaders.reasons(table)
         else:
             yield from no_crash.store_reasons(table)
             yield from _candidate_reasons(table)

@@ -263,6 +263,9 @@ class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """The longest downtime that the user accepts for one failover."""
     rules_out: tuple[RuledOut, ...] = ()
     """The findings that fail the run instead of being warnings."""
+    behind_service: bool = False
+    """Whether it runs in the user's own pods, behind a Kubernetes Service. `host` then only sends the requests, and
+    says nothing about which servers the application can reach."""
 
 
 class RunOp(msgspec.Struct):
@@ -322,7 +325,7 @@ class RunOp(msgspec.Struct):
     """Maps each thing that the harness only guessed to the setting that would confirm it, such as 'proxy = "lb:5000"'.
 
     A finding that depends on a guess is a warning. The key "via" stands for the proxy of the application's client, and
-    "replicas_required" for that field of `replication`.
+    "replicas_required" for that field of `replication`. The key "deadline" stands for the failover deadline.
     """
     leader_reads: bool = False
     """Whether followers may refuse a `read-all`. A server that does needs no final read."""
@@ -489,7 +492,7 @@ class RunOp(msgspec.Struct):
     @property
     def application_services(self) -> list[str]:
         """The hosts of the applications and of the services that they use, except for proxies and the cluster's own."""
-        found = {one.host for one in self.applications.values()}
+        found = {one.host for one in self.applications.values() if not one.behind_service}
         users = {
             host: set(service.used_by or ())
             for host, service in self.services.items()
@@ -646,6 +649,8 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     """Kept only for a leader, to save memory while ops wait to be sorted."""
     granted: Granted | None = None
     assumed: bool | None = None
+    stale_label: bool | None = None
+    """Whether the server's pod still has the leader's label, although another pod has gained that label since."""
     epoch_inferred: bool | None = None
     """Whether the leader did not state its epoch. `epoch`, if it is set, then comes from an earlier report."""
     seen_epoch: Count | None = None

@@ -391,6 +391,38 @@ class PrimaryConditions(Conditions):
         return super().has_converged(party for party in parties if self.leaders([party]))
 
 
+class MarkedConditions(PrimaryConditions):
+    """The conditions of a cluster of which we only know who has the leader's label or Lease.
+
+    It may need a majority of its members, or any one of its coordinators, and it may be able to promote only one
+    particular replica. So a healthy majority has to satisfy all of these designs.
+    """
+
+    @cached_property
+    def majority(self) -> HealthyMajority | None:
+        """The healthy majority, if it is a quorum with no fault among its members and all the coordinators."""
+        hosts = self._replicas if self._has_lost_primary else self._linked_with(self.primary, self._fit)
+        if self._has_lost_primary and not hosts <= self.hosts("caught-up"):
+            return None
+        if self.primary and not self._has_lost_primary and self.primary not in hosts:
+            return None
+        needed = hosts | (self.rules.coordinators - self.voters)
+        is_disturbed = needed & self.hosts(*IMPAIRING) or any({link.host, link.peer} <= needed for link in self._links)
+        # A member that is only partly cut off might win an election, or keep a lock.
+        if is_disturbed or not self.quorum.is_quorum(hosts) or self.within_reach(needed) != needed:
+            return None
+        return HealthyMajority(hosts, frozenset(), NOBODY, NOBODY, self.primary, needed & self.rules.coordinators)
+
+    @property
+    def _has_lost_primary(self) -> bool:
+        """Whether the primary is down, paused or isolated. One that is booting again may still hold a lock."""
+        return self.primary in self.stopped or self._is_isolated(self.primary)
+
+    def _is_isolated(self, host: str) -> bool:
+        """Returns True if `host` has lost contact with all other members and all coordinators."""
+        return not self._talking_with(host, (self.voters | self.rules.coordinators) - {host})
+
+
 def _connected(healthy: Hosts, bad_links: list[Fact], is_quorum: Callable[[Hosts], bool]) -> Hosts:
     """Returns the union of all quorums of `healthy` hosts that have none of the `bad_links` among them."""
     peers = defaultdict(set)
@@ -415,6 +447,8 @@ def _connected(healthy: Hosts, bad_links: list[Fact], is_quorum: Callable[[Hosts
 @lru_cache(maxsize=4096)
 def _conditions(rules: Rules, facts: frozenset[Fact]) -> Conditions:
     """Returns the conditions for these facts. The result is cached, because the same few conditions keep recurring."""
+    if rules.replication and rules.replication.marker:
+        return MarkedConditions(rules, facts)
     if rules.replication:
         return PrimaryConditions(rules, facts)
     return Conditions(rules, facts)

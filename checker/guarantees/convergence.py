@@ -37,6 +37,7 @@ from onethrone.checker import (
     dns_outages,
     failovers,
     gray_faults,
+    marked_leaders,
     reported_errors,
     run_stats,
     undeclared_roles,
@@ -445,7 +446,13 @@ def _report_stragglers(table: Table, findings: Findings, leader: str, wait: Duty
         "recovered_s": seconds(wait.until) if wait.until in wait.duty.met else None,
     }
     advice = _boot_advice(table, hosts) if is_restart else ""
-    findings.add_wait(NOT_FOLLOWING, message, ops, whole, leader=leader, advice=advice, **numbers)
+    if stale := marked_leaders.describe_stale_labels(table, time):
+        message = f"{stale}, for {whole.describe_length()} ({whole.describe_deadline()})"
+        advice, numbers["stale_label"] = marked_leaders.STALE_LABEL_ADVICE, 1
+    is_guess = "deadline" in table.run.inferred
+    findings.add_wait(
+        NOT_FOLLOWING, message, ops, whole, leader=leader, advice=advice, is_tolerated=is_guess, **numbers
+    )
 
 
 def _boot_advice(table: Table, hosts: list[str]) -> str:
@@ -508,7 +515,11 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     lingering = None if lost or kind is not NO_LEADER else _lingering_leader(table, leading, time)
     if lingering:
         numbers["replaced"] = 1
-    findings.add_wait(kind, message, ops, wait, gray, leader=lost or lingering, advice=advice, **numbers)
+    if option := table.run.inferred.get("deadline"):
+        advice = f"Onethrone only guessed this deadline. Set {option}, and a later failover fails the run"
+    findings.add_wait(
+        kind, message, ops, wait, gray, leader=lost or lingering, advice=advice, is_tolerated=bool(option), **numbers
+    )
 
 
 def _lingering_leader(table: Table, leading: list[str], time: int) -> str | None:
@@ -629,6 +640,8 @@ def _no_leader(of: Phrases) -> str:
 
 def _not_following(of: Phrases) -> str:
     """Describes the impact of the worst `not-following`, such as "n1 did not rejoin for 80 s after a restart"."""
+    if "stale_label" in of.worst.numbers:
+        return f"{of.worst_servers} kept the {of.words.leader}'s label for {of.duration} after it was replaced"
     if "restarted" in of.worst.numbers:
         return f"{of.worst_servers} did not rejoin for {of.duration} after a restart"
     return f"{of.worst_servers} did not follow the {of.words.leader} for {of.duration}"

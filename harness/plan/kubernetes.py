@@ -90,6 +90,11 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
         return bool(self.context) and self.context == self.allowed_context
 
     @property
+    def marks_leader(self) -> bool:
+        """True if the leader is known by a label or a Lease, and not from the servers themselves."""
+        return bool(self.leader_label or self.leader_lease)
+
+    @property
     def may_write(self) -> bool:
         """True if clients may write test data: in a fresh namespace, or if the user has allowed it."""
         return self.enabled and (self.allow_writes or not self.namespace)

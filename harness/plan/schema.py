@@ -55,6 +55,7 @@ from onethrone.harness.plan.options import (
 from onethrone.harness.systems import mixed, proxies, registry, thresholds, timeouts
 from onethrone.harness.systems.in_pods import InPods
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
+from onethrone.harness.systems.labeled import CompletedSettings, LabeledSettings
 from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
 from onethrone.nemesis.injector.network.resolver import name_of
@@ -186,6 +187,11 @@ def low_thresholds(plan: Plan) -> dict[str, int]:
 
 def settings_of(plan: Plan) -> SystemSettings:
     """Returns the settings that the servers get: the user's, with the plan's speedup and low thresholds applied."""
+    if isinstance(own := own_settings(plan), LabeledSettings):
+        table = plan.kubernetes
+        return CompletedSettings(
+            own.detect_s, table.leader_label, table.leader_lease, table.coordinator_hosts, plan.deadlines.convergence_s
+        )
     return msgspec.structs.replace(timeouts.divided(own_settings(plan), plan.time.speedup), **low_thresholds(plan))
 
 

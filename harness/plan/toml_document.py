@@ -149,8 +149,9 @@ def _system_fields(
     Mistakes are appended to `problems`. `fields` has the table's other fields, which are already decoded.
     """
     system: dict[str, Any] = {}
+    default = registry.LABELED if fields.get("kubernetes", KubernetesPlan()).marks_leader else registry.DEFAULT
     try:
-        name, table, by_host = _parse_system(document.get(SYSTEM, registry.DEFAULT))
+        name, table, by_host = _parse_system(document.get(SYSTEM, default))
         if by_host and "systems" in hints:  # a campaign's target has this key itself, and a run has it in [hosts]
             system["systems"] = by_host | fields.get("systems", {})
         elif by_host:

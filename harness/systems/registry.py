@@ -37,6 +37,8 @@ from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - p
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
+LABELED = "labeled"
+"""The system of a Kubernetes plan with `leader_label` or `leader_lease`. It is not listed, as it cannot be started."""
 _LEASE = "onethrone.harness.systems.lease.system"
 """The module for lease-based elections. It is imported late, because it uses this module to find the lock service."""
 _COMPOSE = "onethrone.harness.systems.compose.system"
@@ -213,7 +215,7 @@ def load(name: str) -> type[System]:
         from onethrone.harness.systems.toml_system.system import load_class  # RE2 is slow to import
 
         return load_class(file)
-    target = name if ":" in name else _plug_ins().get(name)
+    target = name if ":" in name else {**_plug_ins(), LABELED: f"{__package__}.labeled:Labeled"}.get(name)
     if target is None and os.path.isfile(name + FILE):
         raise UsageError(f"unknown system {name!r} (did you mean the file {name}{FILE}?)")
     if target is None or target.partition(":")[2][:1].isdigit():  # an image tag, as in "redis:7"

@@ -1,0 +1,58 @@
+"""What a run can show if a pod label or a Lease is all that is known about the leader (docs/kubernetes.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from onethrone.checker.facts import replicas
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.results import Reason
+
+STALE_LABEL_ADVICE = (
+    "A Service that selects this label also sends requests to the old leader. Remove the label from a pod that is "
+    "demoted or restarted, and add a readiness probe that fails on a pod that cannot remove it"
+)
+
+
+def count_failovers(table: Table) -> int:
+    """Returns how often the label or Lease moved to another member while a fault affected the old leader.
+
+    Such a failover counts even if it was not required, as with two members, because it shows what the cluster can do.
+    """
+    count = 0
+    for old, _, time, _ in replicas.takeovers(table):
+        effects = [fact for fault in table.faults_at(time) if fault.started for fact in fault.effects]
+        if time < table.shutdown_at and any(old in (fact.host, fact.peer) for fact in effects):
+            count += 1
+    return count
+
+
+def reasons(table: Table) -> Iterator[Reason]:
+    """Yields a reason if the last leader kept its label or Lease through a fault, and that leaves too much unknown."""
+    settings = table.run.replication
+    if settings is None or not settings.marker:
+        return
+    since, _, leader = replicas.primaries(table).within(-FOREVER, table.shutdown_at)[-1]
+    if not leader or not replicas.lost(table, leader).overlapping(since, table.shutdown_at):
+        return
+    if not replicas.takeovers(table):
+        advice = "If a failover takes longer than the faults lasted, set --failover-deadline"
+        yield Reason("no-failover", f"{settings.marker} never moved to another pod when {leader} failed. {advice}")
+    elif settings.leader_label and not table.run.applications:
+        message = (
+            f"{leader} has {settings.marker} as it did before its last failure, so the label may be stale, and does "
+            "not prove that the cluster recovered; add --application to send requests to the cluster"
+        )
+        yield Reason("no-recovery", message, (leader,))
+
+
+def describe_stale_labels(table: Table, time: int) -> str | None:
+    """Returns a clause that names the deposed leaders which still had the label at `time`, or None if none had."""
+    reports = {host: table.report_at(host, time) for host in table.run.voters}
+    stale = [host for host, report in reports.items() if report and report.f == "state" and report.value.stale_label]
+    if not stale or table.run.replication is None:
+        return None
+    leader = replicas.primaries(table).at(time)
+    return f"{join_with_and(stale)} still had {table.run.replication.marker} after {leader} had gained it"
