@@ -753,7 +753,10 @@ def dead_first_seed(script: ScenarioScript) -> None:
 def silent_primary(script: ScenarioScript) -> None:
     """The primary goes silent for everyone, including the application and its proxies, and closes no connection."""
     # When a partition heals, even a client without any timeout gets an answer. After a host crash it might never.
-    script.start(("partition", "host-kill", "pause"), "leader")
+    fault_types: tuple[str, ...] = ("partition", "host-kill", "pause")
+    if _route(script).behind_service:
+        fault_types = ("pause",)
+    script.start(fault_types, "leader")
     script.converge()
 
 
@@ -801,6 +804,8 @@ def _route(script: ScenarioScript) -> ApplicationRoute:
 
 def _require_own_host(script: ScenarioScript) -> None:
     """Raises Impossible if the application has no host of its own, because it is one of the cluster's servers."""
+    if _route(script).behind_service and not _route(script).has_own_host:
+        raise Impossible(needs="an application with a `command`, because faults do not reach your application's pods")
     if not _route(script).has_own_host:
         raise Impossible(needs="an application that is not itself one of the servers")
 

@@ -28,6 +28,9 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
 
     A dry run installs nothing, and reads only a cluster that the user has allowed. It may get ASSUMED_MEMBERS.
     """
+    if plan.kubernetes.marks_leader and API_SERVER not in plan.kubernetes.coordinators:
+        # The label or Lease is stored there, so a leader that can still reach it may never be replaced.
+        plan = plan.with_key("kubernetes.coordinators", (*plan.kubernetes.coordinators, API_SERVER))
     table = plan.kubernetes
     if table.namespace and table.is_allowed:
         return _with_running_pods(plan, Kubectl(table.context, table.namespace))

@@ -23,6 +23,8 @@ from onethrone.checker.schema import ApplicationEntry, RuledOut
 from onethrone.harness.workloads.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
+CLIENT_HOST = "onethrone-client"
+"""On Kubernetes, the pod of ours that sends the requests for all applications that run behind a Service."""
 COPIES = "applications.files"
 """The folder, next to a saved plan, with the copies of the applications' files (`harness.plan.application_files`)."""
 VARIABLE = re.compile(r"\$\{(\w+)\}")
@@ -121,6 +123,7 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
             timeout_s=self.timeout_s if self.kind == "http" else None,
             max_downtime_s=self.max_downtime_s,
             rules_out=self.rules_out,
+            behind_service=host == CLIENT_HOST,
         )
         fields: dict[str, Any] = msgspec.to_builtins(entry)
         return fields

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range
-from onethrone.harness.plan.application import DEFAULT_NAME, ApplicationPlan
+from onethrone.harness.plan.application import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan
 from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services, own_settings
 from onethrone.harness.systems import notation, registry, services
 from onethrone.harness.systems.compose import file as compose_file
@@ -36,8 +36,8 @@ APPLICATIONS_MAX = 16
 REQUESTS = ("write", "list", "read")
 
 _NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,62}", re.ASCII)
-_RESERVED_NAMES = ("controller", "nemesis")
-"""These are processes of every history."""
+_RESERVED_NAMES = ("controller", "nemesis", CLIENT_HOST)
+"""Histories already use these names."""
 _LOCAL_HOSTS = ("localhost", "127.0.0.1", "0.0.0.0")
 _METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "QUERY")
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
@@ -311,7 +311,10 @@ def problems_of_each(plan: Plan) -> list[list[Problem]]:
         names, published = _names_in_system(plan), _published_ports(plan)
         for index, application in enumerate(applications):
             result[index] += _name_problems(application, [other.title for other in applications[:index]], names)
-            result[index] += _host_problems(application, names, published)
+            if plan.kubernetes.enabled:
+                result[index] += _service_problems(application)
+            else:
+                result[index] += _host_problems(application, names, published)
             result[index] += _missing_files(application)
     return result
 
@@ -366,6 +369,14 @@ def _host_problems(
             yield Problem("", key, f"there is no service or server {request.host}{did_you_mean(request.host, names)}")
         elif request.host != application.service and application.service in names:
             yield Problem("", key, _different_hosts(application.service, request.host))
+
+
+def _service_problems(application: ApplicationPlan) -> Iterator[Problem]:
+    """Yields a problem for each request to localhost on Kubernetes. Only the cluster knows which Services exist."""
+    for key, request in _requests(application).items():
+        if request.host in _LOCAL_HOSTS and not application.command:
+            advice = "name a Service instead, as in http://shop:8080/orders"
+            yield Problem("", key, f"requests come from a pod, which cannot reach your {request.host}; {advice}")
 
 
 def _missing_files(application: ApplicationPlan) -> Iterator[Problem]:

@@ -19,12 +19,13 @@ from functools import partial
 from pathlib import Path
 
 from onethrone.harness import UsageError, masking
-from onethrone.harness.plan.application import VARIABLE, ApplicationPlan
+from onethrone.harness.plan.application import CLIENT_HOST, VARIABLE, ApplicationPlan
 from onethrone.harness.systems import application_on_host
 from onethrone.harness.systems.interface import Ensemble, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.services import WithMoreServices, host_of, service
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.placeholders import fill
+from onethrone.nemesis.faults import FAULT_TYPES
 
 USER = "nobody"
 CONFIGURATION = "commands.json"
@@ -34,6 +35,14 @@ def with_applications(system: System, applications: Iterable[ApplicationPlan], e
     """Returns the system with a service for each application that has a command, or unchanged if none has one."""
     services = [_service(application, system, ensemble) for application in applications if application.command]
     return WithMoreServices(system, services) if services else system
+
+
+def client_service(ensemble: Ensemble) -> ServerSpec:
+    """Returns the service for `CLIENT_HOST`, which is idle, because its SSH server forwards the requests."""
+    directory = next((node.directory for node in ensemble.nodes.values()), "")
+    why = "this pod only sends the requests, so a fault on it would not affect your application's own pods"
+    spec = service(("sleep", "infinity"), directory, Startup(name=CLIENT_HOST))
+    return replace(spec, programs=(), unsupported_faults=dict.fromkeys(FAULT_TYPES, why), is_application=True)
 
 
 def _service(application: ApplicationPlan, system: System, ensemble: Ensemble) -> ServerSpec:

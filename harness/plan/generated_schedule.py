@@ -53,6 +53,7 @@ def _application_route(run: schema.RunOp) -> ApplicationRoute:
         proxies=tuple(named or run.proxies),
         sentinels=tuple(host for host in sentinels if host in run.services),
         first_member=next(iter(run.voters)),
+        behind_service=any(entry.behind_service for entry in run.applications.values()),
     )
 
 

@@ -36,7 +36,7 @@ import msgspec
 
 from onethrone.checker.schema import KnownLimit
 from onethrone.harness.plan import toml_document
-from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness.plan.application import CLIENT_HOST, ApplicationPlan
 from onethrone.harness.plan.application_hosts import with_applications
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.generated_schedule import primary_of
@@ -228,6 +228,8 @@ def hosts_of_services(plan: Plan) -> dict[str, str]:
 
 def hosts_of_applications(plan: Plan) -> dict[str, str]:
     """Maps the name of each application to the host that it runs on."""
+    if plan.kubernetes.enabled:
+        return {one.title: one.service if one.command else CLIENT_HOST for one in plan.applications or ()}
     hosts = hosts_of_services(plan) if plan.applications else {}
     return {one.title: hosts.get(one.service, one.service) for one in plan.applications or ()}
 
@@ -249,7 +251,7 @@ def roles_of(plan: Plan, system: System) -> ClusterView:
         candidates=tuple(profile.candidates),
         services=tuple(services.values()),
         coordinators=tuple(host for name, host in hosts.items() if name in names),
-        applications=tuple(host for host in services.values() if host in applications),
+        applications=tuple(host for host in services.values() if host in applications and host != CLIENT_HOST),
         proxies=tuple(proxies.find(system, services, applications)) if applications else (),
     )
 

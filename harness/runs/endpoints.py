@@ -5,12 +5,14 @@ They use separate SSH connections, so that client traffic can never delay a faul
 
 from __future__ import annotations
 
-from onethrone.harness import ConnectionRefused, UsageError
+import contextlib
+
+from onethrone.harness import ConnectionRefused, DeadlinePassed, UsageError
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.interface import System
 from onethrone.harness.workloads.endpoints import LOOPBACK, Endpoint, Forwarder
-from onethrone.harness.workloads.interface import SocketLike
+from onethrone.harness.workloads.interface import OperationFailed, SocketLike
 
 
 class Endpoints:
@@ -58,6 +60,22 @@ class Endpoints:
         if not (port := self._system.server(host).client_port or self._profile.default_port):
             raise UsageError(f"{self._profile.name} does not declare a client port", remedy="Pass port=.")
         return port
+
+    def connect_from(self, host: str, name: str, port: int, deadline_s: float) -> SocketLike:
+        """Connects from the host to a name that it resolves, such as a Kubernetes Service. Raises OperationFailed.
+
+        Raises HostError if the host itself cannot be reached.
+        """
+        remote = self._remotes[host]
+        try:
+            return remote.forward(name, port, deadline_s)
+        except ConnectionRefused as error:
+            raise OperationFailed(f"cannot connect to {name}:{port}: {str(error).rpartition(': ')[2]}") from None
+        except DeadlinePassed:
+            # The timeout only counts against the application if our own host still answers.
+            with contextlib.suppress(ConnectionRefused):
+                remote.forward(LOOPBACK, port, deadline_s=1.0).close()
+            raise OperationFailed(f"cannot connect to {name}:{port}: timed out") from None
 
     def connect(self, host: str, port: int) -> SocketLike:
         """Connects to a port on the host through SSH, trying loopback first and then the host's own address."""

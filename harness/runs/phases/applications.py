@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from onethrone.checker.facts.applications import FIRST_PROCESS
-from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness.plan.application import CLIENT_HOST, ApplicationPlan
 from onethrone.harness.plan.application_hosts import with_variables
 from onethrone.harness.plan.schema import hosts_of_applications
 from onethrone.harness.runs.endpoints import Endpoints
@@ -104,7 +104,7 @@ def _verify(context: RunContext, traffic: ApplicationTraffic) -> None:
         traffic.verify(order.timeout.step_s)
     except UnusableClients as error:
         host = context.run_op.applications[traffic.name].host
-        if host not in context.deployment.application_hosts:
+        if host == CLIENT_HOST or host not in context.deployment.application_hosts:
             raise
         remedy = _EXIT_ADVICE if order.has_exited(host) else error.texts["remedy"]
         raise order.application_error(host, str(error.texts["message"]), remedy) from None
@@ -114,7 +114,9 @@ def _client_of(context: RunContext, application: ApplicationPlan, endpoints: End
     """Returns the client that sends an application's requests."""
     host, order = hosts_of_applications(context.plan)[application.title], context.deployment.order
 
-    def connect(_name: str, port: int) -> SocketLike:
+    def connect(name: str, port: int) -> SocketLike:
+        if host == CLIENT_HOST:
+            return endpoints.connect_from(host, name, port, application.timeout_s)
         if application.command and order.is_gone(host):
             raise ClientNotStarted(f"it {order.outcome(host)}")
         return endpoints.connect(host, port)
