@@ -106,12 +106,14 @@ class ApplicationRoute(NamedTuple):
         proxies: The hosts of the proxies that the application is known to connect to, or else of all proxies.
         sentinels: The hosts of the coordinators that clients ask for the primary, in the order of their seed lists.
         first_member: The member that comes first in a seed list.
+        behind_service: Whether an application runs in the user's own pods, which no partition separates from a member.
     """
 
     has_own_host: bool = True
     proxies: tuple[str, ...] = ()
     sentinels: tuple[str, ...] = ()
     first_member: str = "n1"
+    behind_service: bool = False
 
 
 class Context(NamedTuple):

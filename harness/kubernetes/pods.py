@@ -90,6 +90,16 @@ def coordinators(kubectl: Kubectl, plan: KubernetesPlan) -> dict[str, Pod]:
     return by_host({Pod.of(pod) for selector in selectors for pod in select(kubectl, selector)})
 
 
+def dns_names(kubectl: Kubectl) -> dict[str, str]:
+    """Maps the name of each pod that has a stable DNS name, as in a StatefulSet, to it. Raises KubectlFailed."""
+    specs = {pod["metadata"]["name"]: pod["spec"] for pod in kubectl.get("pods")["items"]}
+    return {
+        name: f"{spec['hostname']}.{spec['subdomain']}.{kubectl.namespace}.svc"
+        for name, spec in specs.items()
+        if spec.get("hostname") and spec.get("subdomain")
+    }
+
+
 def clients(kubectl: Kubectl) -> dict[str, Pod]:
     """Returns Onethrone's own unprivileged pods by host. Raises KubectlFailed."""
     return {pod["metadata"]["labels"][CLIENT_LABEL]: Pod.of(pod) for pod in select(kubectl, CLIENT_LABEL)}

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -31,13 +31,21 @@ USER = "nobody"
 CONFIGURATION = "commands.json"
 
 
-def with_applications(system: System, applications: Iterable[ApplicationPlan], ensemble: Ensemble) -> System:
-    """Returns the system with a service for each application that has a command, or unchanged if none has one."""
-    services = [_service(application, system, ensemble) for application in applications if application.command]
+def with_applications(
+    system: System, applications: Sequence[ApplicationPlan], ensemble: Ensemble, pods: Mapping[str, str] | None = None
+) -> System:
+    """Returns the system with a service for each application that has a command, or unchanged if none has one.
+
+    On Kubernetes, `pods` has the DNS name of each host that has one, and the other applications share one service.
+    """
+    variables = partial(cluster_variables, system, ensemble, pods)
+    services = [_service(application, variables, ensemble) for application in applications if application.command]
+    if pods is not None and not all(application.command for application in applications):
+        services.append(_client_service(ensemble))
     return WithMoreServices(system, services) if services else system
 
 
-def client_service(ensemble: Ensemble) -> ServerSpec:
+def _client_service(ensemble: Ensemble) -> ServerSpec:
     """Returns the service for `CLIENT_HOST`, which is idle, because its SSH server forwards the requests."""
     directory = next((node.directory for node in ensemble.nodes.values()), "")
     why = "this pod only sends the requests, so a fault on it would not affect your application's own pods"
@@ -45,13 +53,13 @@ def client_service(ensemble: Ensemble) -> ServerSpec:
     return replace(spec, programs=(), unsupported_faults=dict.fromkeys(FAULT_TYPES, why), is_application=True)
 
 
-def _service(application: ApplicationPlan, system: System, ensemble: Ensemble) -> ServerSpec:
+def _service(application: ApplicationPlan, variables: Callable[[], dict[str, str]], ensemble: Ensemble) -> ServerSpec:
     """Returns the spec of the service that runs an application's command."""
     directory = next((node.directory for node in ensemble.nodes.values()), "")
     argv = ("python3", "-B", f"{directory}/application_on_host.py", f"{directory}/{CONFIGURATION}")
     spec = service(argv, directory, Startup(name=application.service, restart=application.restart))
     modules = [Path(str(module.__file__)) for module in (application_on_host, commands_on_host)]
-    configuration = partial(_configuration, application, system, ensemble)
+    configuration = partial(_configuration, application, variables)
     return replace(
         spec,
         command=replace(spec.command, takes_wrappers=True),
@@ -78,9 +86,9 @@ def _package(requirement: str) -> Program:
     return Program(package.partition("[")[0], pypi=package, version=version, user=USER)
 
 
-def _configuration(application: ApplicationPlan, system: System, ensemble: Ensemble) -> bytes:
+def _configuration(application: ApplicationPlan, variables: Callable[[], dict[str, str]]) -> bytes:
     """Returns the content of `commands.json` for `application_on_host`. Raises UsageError for an unset variable."""
-    ours = cluster_variables(system, ensemble) | {"ONETHRONE_NAME": application.title}
+    ours = variables() | {"ONETHRONE_NAME": application.title}
     theirs = {name: with_variables(value, ours) for name, value in application.env.items()}
     configuration = {
         "start": application.command,
@@ -94,12 +102,12 @@ def _configuration(application: ApplicationPlan, system: System, ensemble: Ensem
     return json.dumps(configuration).encode()
 
 
-def cluster_variables(system: System, ensemble: Ensemble) -> dict[str, str]:
+def cluster_variables(system: System, ensemble: Ensemble, pods: Mapping[str, str] | None = None) -> dict[str, str]:
     """Returns the environment variables that tell an application where the cluster is. Some may be empty."""
     profile = system.profile()
     members = [host for host in ensemble.initial_nodes if host not in profile.candidates]
-    servers = _endpoints({host: system.server(host).client_port or profile.default_port for host in members})
-    coordinators = _endpoints(_coordinator_ports(profile))
+    servers = _endpoints({host: system.server(host).client_port or profile.default_port for host in members}, pods)
+    coordinators = _endpoints(_coordinator_ports(profile), pods)
     route = profile.clients.application if profile.clients else None
     proxy, proxy_ports = route.proxy() if route else ("", [])
     return {
@@ -117,8 +125,10 @@ def _coordinator_ports(profile: Profile) -> dict[str, int]:
     return {host: ports.get(host, 0) for host in map(host_of, names)}
 
 
-def _endpoints(ports: Mapping[str, int]) -> str:
+def _endpoints(ports: Mapping[str, int], pods: Mapping[str, str] | None) -> str:
     """Returns "HOST:PORT,..." for these hosts. A host whose port is 0 is listed without a port."""
+    if pods is not None:  # a pod without a DNS name is left out, because its address changes when it is replaced
+        ports = {pods[host]: port for host, port in ports.items() if host in pods}
     return ",".join(f"{host}:{port}" if port else host for host, port in ports.items())
 
 

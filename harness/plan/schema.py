@@ -204,7 +204,7 @@ def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     system = mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
     if plan.kubernetes.enabled:
         system = InPods(system, ensemble, plan.kubernetes.coordinator_hosts, plan.kubernetes.coordinator_hosts)
-    return with_applications(system, plan.applications or (), ensemble)
+    return with_applications(system, plan.applications or (), ensemble, {} if plan.kubernetes.enabled else None)
 
 
 def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:

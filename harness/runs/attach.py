@@ -23,8 +23,9 @@ import msgspec
 from onethrone.checker.schema import RunOp
 from onethrone.harness import ConnectionRefused, HostError, UnusableHosts, UsageError, masking
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.kubernetes import coordinators, traits
-from onethrone.harness.kubernetes.pods import select
+from onethrone.harness.kubernetes import coordinators, leader_watch, traits
+from onethrone.harness.kubernetes.pods import dns_names, select
+from onethrone.harness.plan.application_hosts import with_applications
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.process import signals
@@ -57,6 +58,8 @@ def attach(plan: Plan, cluster: ConnectedHosts, directory: str, *, dry_run: bool
     """
     if not plan.kubernetes.enabled:
         return _attach_once(plan, cluster, directory, dry_run)
+    if cluster.pods and plan.kubernetes.marks_leader:
+        plan = leader_watch.with_first_leader(plan, cluster.pods)
     deadline = time.monotonic() + (SETTLING_S if plan.kubernetes.namespace else FORMING_S)
     while True:
         try:
@@ -104,6 +107,8 @@ def _attach_once(plan: Plan, cluster: ConnectedHosts, directory: str, dry_run: b
         clients = replace(clients, sessions=adapt_clients(clients.sessions))
     if in_pods:
         system = InPods(system, ensemble, plan.kubernetes.coordinator_hosts, _coordinators(plan, cluster, system))
+    if cluster.pods and plan.applications:
+        system = with_applications(system, plan.applications, ensemble, dns_names(cluster.pods.kubectl))
     warnings, pod_traits = list(old.warnings) if old else [], None
     if in_pods and cluster.pods:
         members = select(cluster.pods.kubectl, plan.kubernetes.members)
