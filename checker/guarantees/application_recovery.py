@@ -27,7 +27,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from onethrone.checker import application as rules
-from onethrone.checker import application_causes, cluster_share
+from onethrone.checker import application_causes, cluster_share, marked_leaders
 from onethrone.checker.application import TestedApplication
 from onethrone.checker.facts import applications, outages, writes
 from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, expected_majority, leaders
@@ -155,6 +155,8 @@ def _add_missed_deadline(
     finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
     if outage.is_over:
         finding.numbers["recovered_s"] = seconds(until - outage.since)
+    if marked_leaders.describe_stale_labels(table, wait.overdue_at):
+        finding.numbers["stale_label"] = 1
     if blame.is_application:
         finding.numbers["application_responsible"] = 1
     finding.advice = application_causes.advice(table, outage, wait, error)
@@ -403,6 +405,8 @@ def _outage_impact(of: Phrases) -> str:
         # Next to the user's own applications, the automatic client must not be mistaken for one of them.
         client = "Onethrone's client of the proxy or Sentinels" if of.result.stats else "The application"
         return f"{client} could not write for {of.duration}, {although}"
+    if "stale_label" in numbers:
+        although = f"while both the old and the new {of.words.leader} had the {of.words.leader}'s label"
     symptom = "was down"
     if "failed_percent" in numbers:
         symptom = f"failed {numbers['failed_percent']}% of its requests"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -10,6 +11,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness.kubernetes import pods
 from onethrone.harness.kubernetes.active_faults import ActiveFaults
 from onethrone.harness.kubernetes.kubectl import KubectlFailed, Object
+from onethrone.harness.kubernetes.leader_watch import LeaderWatch
 from onethrone.harness.kubernetes.replacements import Replacements
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -58,6 +60,10 @@ class PodDeployment(AttachedDeployment):
         """Starts everything that watches Kubernetes. It all ends when `stack` is closed."""
         stack.enter_context(self._pods.kubectl.watching("pods", self._on_pod_change, self._fail))
         stack.enter_context(self._replacements)
+        if self._plan.kubernetes.marks_leader:
+            detect_s = self._attached.profile().timing.detect_s
+            watch = LeaderWatch(self._plan, self._pods, detect_s, self._monitor, self.intake)
+            stack.enter_context(watch.running(self._fail))
 
     def _on_pod_change(self, change: str, pod: Object) -> None:
         """Handles a change to any pod in the namespace under test."""
@@ -103,3 +109,5 @@ class PodDeployment(AttachedDeployment):
             return  # the network device has vanished with the pod
         elif event["event"] != "container-started":
             super()._on_event(host, event)
+        elif self._plan.kubernetes.marks_leader and host in self.intake.sids:  # no log parser reports the start
+            self._monitor.report(host, "started", {"sid": self.intake.sids[host]}, controller_ns=time.monotonic_ns())

@@ -11,8 +11,7 @@ import re
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from functools import partial
+from collections.abc import Callable, Iterator, Mapping
 
 from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.kubernetes.hosts import PodHosts
@@ -35,10 +34,9 @@ ERROR_NS = 200_000_000
 
 
 def has_label(pod: Object, label: str) -> bool:
-    """Returns True if the pod has the label "KEY=VALUE", or the label "KEY" with any value."""
-    key, equals, value = label.partition("=")
-    actual = pod["metadata"].get("labels", {}).get(key)
-    return actual == value if equals else actual is not None
+    """Returns True if the pod has the label "KEY=VALUE"."""
+    key, _, value = label.partition("=")
+    return bool(pod["metadata"].get("labels", {}).get(key) == value)
 
 
 def holder_of(lease: Object, pods: Mapping[str, Pod]) -> str | None:
@@ -137,10 +135,9 @@ class LeaderWatch:
             self._on_pod("ADDED", pod)
 
     @contextlib.contextmanager
-    def running(self) -> Iterator[None]:
-        """Records the members' states during the block."""
+    def running(self, on_error: Callable[[str], None]) -> Iterator[None]:
+        """Records the members' states during the block. `on_error` gets a message if a change may be missed."""
         stopping = threading.Event()
-        on_error = partial(self._intake.fail, "controller")
 
         def report_periodically() -> None:
             try:

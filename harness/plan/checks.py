@@ -270,7 +270,7 @@ def kubernetes_problems(plan: Plan) -> list[Problem]:
 
 def _leader_source_problems(plan: Plan) -> Iterator[Problem]:
     """Yields a problem unless a Kubernetes plan has exactly one way to recognize the leader."""
-    has_system = plan.system not in (registry.DEFAULT, getattr(registry, "LABELED", ""))
+    has_system = plan.system not in (registry.DEFAULT, registry.LABELED)
     if [has_system, bool(plan.kubernetes.leader_label), bool(plan.kubernetes.leader_lease)].count(True) != 1:
         message = (
             'to say how to recognize the leader, set exactly one of these: system = "NAME" at the top of the plan '

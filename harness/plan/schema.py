@@ -189,9 +189,7 @@ def settings_of(plan: Plan) -> SystemSettings:
     """Returns the settings that the servers get: the user's, with the plan's speedup and low thresholds applied."""
     if isinstance(own := own_settings(plan), LabeledSettings):
         table = plan.kubernetes
-        return CompletedSettings(
-            own.detect_s, table.leader_label, table.leader_lease, table.coordinator_hosts, plan.deadlines.convergence_s
-        )
+        return CompletedSettings(own.detect_s, table.leader_label, table.leader_lease, plan.deadlines.convergence_s)
     return msgspec.structs.replace(timeouts.divided(own_settings(plan), plan.time.speedup), **low_thresholds(plan))
 
 

@@ -199,6 +199,8 @@ def spec_with_services(plan: Plan) -> HostSpec:
     Raises UsageError if the system needs something that only a lab provides, and the hosts are not a lab.
     """
     spec = spec_with_spares(plan.hosts)
+    if plan.kubernetes.enabled:
+        return spec
     if plan.is_attached:
         _refuse_commands(plan)
         return spec

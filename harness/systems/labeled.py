@@ -49,7 +49,6 @@ class CompletedSettings(LabeledSettings, frozen=True):
 
     label: str = ""
     lease: str = ""
-    coordinators: tuple[str, ...] = ()
     deadline_s: float = 0.0
     """The failover deadline that the user has set, or 0."""
 
@@ -97,7 +96,6 @@ class Labeled:
             assumptions=[] if settings.deadline_s else [guess],
             inferred={} if settings.deadline_s else {"deadline": "--failover-deadline"},
             replication=Replication(
-                coordinators=settings.coordinators,
                 settle_s=min(detect_s, SETTLE_MAX_S),
                 leader_label=settings.label,
                 leader_lease=settings.lease,
