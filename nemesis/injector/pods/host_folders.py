@@ -31,7 +31,7 @@ cd {folder}/hosts/"$1"
 exec nsenter --net=net --uts=uts unshare --mount sh -ec '
     for path in {paths}; do mount --bind files/$path /$path; done
     exec /usr/sbin/sshd -i -f /dev/null -h {folder}/key -o AuthorizedKeysFile={folder}/key.pub -o StrictModes=no \\
-        -o PasswordAuthentication=no -o LogLevel=QUIET'
+        -o PasswordAuthentication=no -e -o LogLevel=ERROR'
 """.format(folder=FOLDER, paths=" ".join(OWN_FOLDERS + OWN_FILES))
 """A shell script that serves one SSH connection to the host $1 on its standard input and output. It opens no port."""
 
