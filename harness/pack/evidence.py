@@ -26,7 +26,7 @@ from urllib.parse import unquote
 from onethrone.checker.history import JSON_ERRORS, HistoryError, read
 from onethrone.harness import masking
 from onethrone.harness.filesystem import files
-from onethrone.harness.pack import detection
+from onethrone.harness.plan import secret_detection
 from onethrone.harness.plan.left_out import DEPTH_MAX
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.compose import secrets
@@ -51,7 +51,7 @@ def common_secrets(values: Collection[str], run: Path, names: Iterable[str], cod
     common = {value for value in values if len(value.strip()) < masking.CHARS_MIN}
     if maybe_common := {value for value in values if _MAY_BE_COMMON.fullmatch(value)} - common:
         text = " ".join([*map(unquote, names), sources.text_of(run / "schedule.json")])
-        words = {*detection.WELL_KNOWN, *registry.names(), *_words_of_history(run, maybe_common)}
+        words = {*secret_detection.WELL_KNOWN, *registry.names(), *_words_of_history(run, maybe_common)}
         words |= {*re.findall(r"[^\W_]+", text), *re.findall(r"[\w-]+", text)}
         words |= set(re.findall(rf"(?<![A-Za-z0-9])[a-z]{{1,{masking.WORD_CHARS_MAX}}}(?![A-Za-z0-9])", code))
         common |= {value for value in maybe_common if value in words or secrets.is_plain_word(value)}
@@ -74,7 +74,7 @@ def _structure(value: Any, depth: int = 0) -> Iterator[str]:
     elif isinstance(value, dict) and depth < DEPTH_MAX:
         for key, item in value.items():
             yield key
-            if key not in _FREE_TEXT and not (isinstance(item, str) and detection.is_secret(key, item)):
+            if key not in _FREE_TEXT and not (isinstance(item, str) and secret_detection.is_secret(key, item)):
                 yield from _structure(item, depth + 1)
     elif isinstance(value, list) and depth < DEPTH_MAX:
         for item in value:
@@ -87,7 +87,7 @@ def logged_keys(path: Path) -> Iterator[str]:
         with files.open_file(path) as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             blocks = [match[0] for match in re.finditer(sources.KEY_BLOCK.encode(), content)]
         for block in blocks:
-            yield from detection.key_lines(block.decode(errors="replace"))
+            yield from secret_detection.key_lines(block.decode(errors="replace"))
 
 
 def is_opaque(path: Path) -> bool:
@@ -168,5 +168,5 @@ class EvidenceMask:
     def _is_secret_setting(self, name: str, value: Any) -> bool:
         """Returns True if a setting's whole value is a secret, so that it must be replaced by `MASKED_SETTING`."""
         if type(value) is int:
-            return detection.is_secret_number(name, value)
-        return isinstance(value, str) and value in self._values and detection.is_secret(name, value)
+            return secret_detection.is_secret_number(name, value)
+        return isinstance(value, str) and value in self._values and secret_detection.is_secret(name, value)

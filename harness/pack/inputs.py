@@ -3,7 +3,7 @@
 It takes three steps, because a secret that is found in one file may also appear in another:
 
 1.  `mark_files`: each upload, custom check, and file that looks like a secret becomes a marker.
-2.  `mark_named_secrets`: so does each value that `detection` finds, however short it is.
+2.  `mark_named_secrets`: so does each value that `secret_detection` finds, however short it is.
 3.  `mark_repeated_secrets`: so does every other occurrence of those values, unless they are ordinary words.
 
 A secret in an input never becomes asterisks, since a rerun would then use those as its password.
@@ -29,7 +29,7 @@ import tomli_w
 from onethrone.harness import UsageError, masking
 from onethrone.harness.filesystem import files
 from onethrone.harness.formats import toml
-from onethrone.harness.pack import detection
+from onethrone.harness.plan import secret_detection
 from onethrone.harness.plan import kubernetes_copies, left_out, original_system, supplies
 from onethrone.harness.plan.application import COPIES, VARIABLE
 from onethrone.harness.plan.kubernetes import FILE_KEYS
@@ -341,7 +341,7 @@ class Inputs:
 
     def _learn_secrets(self, paths: Iterable[Path]) -> None:
         """Adds the secrets in these files to `in_files`, so that they are masked wherever else they appear."""
-        found = (pair for path in paths for pair in detection.in_secret_file(path))
+        found = (pair for path in paths for pair in secret_detection.in_secret_file(path))
         self.in_files |= {value: name for name, value in itertools.islice(found, _SECRETS_PER_ITEM_MAX)}
 
     # ---- step 2 ------------------------------------------------------------------------------------------------------
@@ -366,7 +366,7 @@ class Inputs:
         for input_file in self._of_kind("file"):
             file_name = input_file.path.name
             is_code = Path(unquote(file_name)).suffix in sources.SOURCE_CODE and not file_name.endswith(".sh")
-            input_file.data = self._marked_text(input_file.data, detection.WELL_KNOWN, is_code=is_code)
+            input_file.data = self._marked_text(input_file.data, secret_detection.WELL_KNOWN, is_code=is_code)
 
     def _mark_application_secrets(self, application: dict[str, Any]) -> None:
         """Replaces the secrets in an application's table with placeholders, in place. Its `files` are left alone."""
@@ -384,8 +384,8 @@ class Inputs:
         """
         marked = {}
         for name, value in settings.items():
-            is_number = type(value) is int and detection.is_secret_number(name, value)
-            if is_number or (isinstance(value, str) and detection.is_secret(name, value)):
+            is_number = type(value) is int and secret_detection.is_secret_number(name, value)
+            if is_number or (isinstance(value, str) and secret_detection.is_secret(name, value)):
                 item = Item(NUMBER if is_number else SECRET, _identifier(name))
                 self.secrets[str(value)] = item
                 marked[name] = item.marker
@@ -409,8 +409,8 @@ class Inputs:
             ]
         if not isinstance(value, str):
             return value
-        harmless = detection.WELL_KNOWN if is_compose else ()
-        is_whole = detection.is_secret(name, value) and not value.startswith("--") and "\n" not in value.strip()
+        harmless = secret_detection.WELL_KNOWN if is_compose else ()
+        is_whole = secret_detection.is_secret(name, value) and not value.startswith("--") and "\n" not in value.strip()
         if is_whole and value not in harmless and not re.search(r"\{\w+\}|<left-out ", value):
             return self._secret_item(name, value.replace("$$", "$") if is_compose else value).marker
         return self._marked_text(value, harmless, is_compose=is_compose)
@@ -420,7 +420,7 @@ class Inputs:
     ) -> str:
         """Returns the text with a marker in place of each detected secret, except for the values in `harmless`."""
         parts, end = [], 0
-        for found in detection.find(text, is_code=is_code):
+        for found in secret_detection.find(text, is_code=is_code):
             if found.value not in harmless:
                 value = found.value.replace("$$", "$") if is_compose else found.value
                 parts += [text[end : found.start], self._secret_item(found.name, value).marker]
@@ -496,7 +496,7 @@ class Inputs:
         for name, input_file in self._inputs.items():
             if name not in self.dropped:
                 comments = re.findall(r"(?m)(?:^|\s)# *(.*)", sources.text_of(input_file.path))
-                has_secret = any(detection.find(text) or mask.is_in(text.encode()) for text in comments)
+                has_secret = any(secret_detection.find(text) or mask.is_in(text.encode()) for text in comments)
                 yield name, input_file.content(must_rewrite=input_file.kind in ("plan", "system") and has_secret)
 
     def text(self) -> str:

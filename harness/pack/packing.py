@@ -19,7 +19,8 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.filesystem import files
 from onethrone.harness.incidents.report.hooks import INCIDENTS
-from onethrone.harness.pack import detection, evidence
+from onethrone.harness.pack import evidence
+from onethrone.harness.plan import secret_detection
 from onethrone.harness.pack.evidence import EvidenceMask
 from onethrone.harness.pack.inputs import Inputs
 from onethrone.harness.plan import supplies
@@ -136,15 +137,15 @@ def _secrets_in(folder: Path, recorded: Mapping[str, Path]) -> dict[str, str]:
         return names
     for name, value in settings.items():
         if isinstance(value, str) and value not in registry.names():  # our own stores use such a word as their token
-            whole = {value: name} if detection.is_secret(name, value) else {}
-            names |= whole or {found.value: found.name for found in detection.find(value)}
+            whole = {value: name} if secret_detection.is_secret(name, value) else {}
+            names |= whole or {found.value: found.name for found in secret_detection.find(value)}
     return names
 
 
 def _parts_of(value: str) -> list[str]:
     """Returns the parts of a secret that a server may log separately, such as the password in a login."""
     if "PRIVATE KEY" in value:
-        return list(detection.key_lines(value))
+        return list(secret_detection.key_lines(value))
     return list(compose_secrets.to_mask({"secret": value}, {}).get("secret", ()))
 
 

@@ -127,9 +127,9 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
 def table_problems(table: KubernetesPlan) -> Iterator[Problem]:
     """Yields the missing, conflicting and invalid keys of a `[kubernetes]` table that is not empty."""
-    ways = ("manifests", "chart", "command", "namespace")
-    if len([key for key in ways if getattr(table, key)]) != 1:
-        yield Problem("kubernetes", ", ".join(ways), "set exactly one of these keys")
+    if bool(table.manifests or table.chart or table.command) == bool(table.namespace):
+        message = "set either what to install (manifests, chart or command), or the namespace of running pods"
+        yield Problem("kubernetes", "", message)
     for key, needed in (("values", "chart"), ("directory", "command"), ("allow_writes", "namespace")):
         if getattr(table, key) and not getattr(table, needed):
             yield Problem("kubernetes", key, f"remove this key; it only works with `{needed}`")

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import itertools
 import re
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import Message, Option, Text, masking
 from onethrone.harness.filesystem import files
-from onethrone.harness.pack import detection
+from onethrone.harness.plan import secret_detection
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.systems.toml_system import sources
 
 COPIES = "kubernetes.files"
+KUSTOMIZE_S = 60.0
 FILES_MAX = 500
 """A folder with more entries than this is not copied."""
 
@@ -42,13 +44,12 @@ def with_copies(table: KubernetesPlan, folder: Path) -> KubernetesPlan:
     def copy(path: str) -> str:
         source = Path(path).resolve()
         target = Path(COPIES, str(next(numbers)), source.name)
-        if not _can_copy(source):
-            return path
-        for file in files_in(source):
-            saved = folder / target / file.relative_to(source)
+        texts = _texts_to_copy(source)
+        for name, text in texts.items():
+            saved = folder / target / name
             saved.parent.mkdir(parents=True, exist_ok=True)
-            files.write_atomically(saved, files.read(file))
-        return str(target)
+            files.write_atomically(saved, text.encode())
+        return str(target) if texts else path
 
     return table.map_files(copy)
 
@@ -64,23 +65,38 @@ def files_in(path: Path) -> list[Path]:
     return sorted(entry for entry in entries if entry.is_symlink() or not entry.is_dir())
 
 
-def _can_copy(path: Path) -> bool:
-    """Returns True if a file or folder is self-contained, and consists of text in which no secret was found."""
-    contents = {file: sources.text_of(file) for file in files_in(path)}
-    for file, text in contents.items():
-        is_kustomization = file.stem.lower() == "kustomization"  # it may use other folders, and generate Secrets
-        if not text or is_kustomization or (file.name != ".helmignore" and sources.may_be_secret(file)):
-            return False
-        if _SECRET_OBJECT.search(text) or secrets_in(text) or masking.has_secret(text.encode()):
-            return False
-    return bool(contents)
+def _texts_to_copy(path: Path) -> dict[Path, str]:
+    """Returns the texts of a file or folder by their relative paths, or {} if any file may be private or is binary.
+
+    A kustomization is rendered, because it may use files outside its folder.
+    """
+    if (path / "kustomization.yaml").is_file():
+        texts = {Path("rendered.yaml"): _kustomized(path)}
+    else:
+        paths = files_in(path)
+        if any(file.name != ".helmignore" and sources.may_be_secret(file) for file in paths):
+            return {}
+        texts = {file.relative_to(path): sources.text_of(file) for file in paths}
+    for text in texts.values():
+        if not text or _SECRET_OBJECT.search(text) or secrets_in(text) or masking.has_secret(text.encode()):
+            return {}
+    return texts
+
+
+def _kustomized(folder: Path) -> str:
+    """Renders a kustomization without a cluster. Returns "" if that fails, which the installation will report."""
+    argv = ["kubectl", "kustomize", str(folder)]
+    try:
+        return subprocess.run(argv, input="", capture_output=True, text=True, timeout=KUSTOMIZE_S, check=True).stdout
+    except (OSError, subprocess.SubprocessError):
+        return ""
 
 
 def secrets_in(text: str) -> dict[str, str]:
     """Maps each password, token or key that is written in a manifest or a values file to its name."""
     pairs = [(match["name"], match["value"]) for pattern in _NAMED_VALUES for match in pattern.finditer(text)]
-    pairs = [(name, value) for name, value in pairs if detection.is_secret(name, value) and "{{" not in value]
-    pairs += [(found.name, found.value) for found in detection.find(text)]
+    pairs = [(name, value) for name, value in pairs if secret_detection.is_secret(name, value) and "{{" not in value]
+    pairs += [(found.name, found.value) for found in secret_detection.find(text)]
     return {value: name for name, value in pairs if not _SECRET_REFERENCE.search(name)}
 
 

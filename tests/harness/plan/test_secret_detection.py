@@ -9,7 +9,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from onethrone.harness.pack import detection
+from onethrone.harness.plan import secret_detection
 from onethrone.harness.systems.toml_system import sources
 
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -57,7 +57,7 @@ PUBLIC = KEY.public_key().public_bytes(serialization.Encoding.PEM, serialization
     ],
 )
 def test_a_secret_is_found(text: str) -> None:
-    assert [found.value for found in detection.find(text)] == ["tiger"]
+    assert [found.value for found in secret_detection.find(text)] == ["tiger"]
 
 
 @pytest.mark.parametrize(
@@ -84,12 +84,12 @@ def test_a_secret_is_found(text: str) -> None:
     ],
 )
 def test_other_text_has_none(text: str) -> None:
-    assert detection.find(text) == []
+    assert secret_detection.find(text) == []
 
 
 def test_source_code_has_a_secret_only_in_quotes() -> None:
     code = "password = other\nprint('token:', token, 'x')\nconnect(password='tiger')"
-    assert [found.value for found in detection.find(code, is_code=True)] == ["tiger"]
+    assert [found.value for found in secret_detection.find(code, is_code=True)] == ["tiger"]
 
 
 @pytest.mark.parametrize(
