@@ -251,6 +251,7 @@ def test_command_lines_that_a_page_shows_are_accepted(page: Path) -> None:
 
 PYTEST_OPTIONS = {
     *("--dist", "--junitxml", "--log-cli-level", "--pdb", "--onethrone-yes-i-own-these-hosts", "--onethrone-upload"),
+    "--onethrone-allow-context",
     *(f"--onethrone-{name.replace('_', '-')}" for name in pytest_plugin._SETTINGS | pytest_plugin._POLICY),
 }
 

@@ -97,6 +97,9 @@ def check(
 
     options = cast(Options, {"trust": trusted, "hosts": hosts_option, "ssh_config": ssh_config})
     plan = load(plan_path, trust_of(options)) if plan_path else plans.Plan()
+    if plan.kubernetes.enabled:
+        remedy = f"To check its cluster, use `onethrone run --plan {plan_path} --allow-context NAME --dry-run`."
+        raise UsageError(f"{plan_path}: a Kubernetes plan has no hosts outside a run", remedy=remedy)
     if plan_path and not hosts_option:
         spec = host_spec(plan.hosts)
         spec = replace(spec, ssh_config=ssh_config or spec.ssh_config)

@@ -94,7 +94,13 @@ class FreshNamespace:
         argv = ["setpriv", "--pdeathsig=TERM", "timeout", "--kill-after=5", "1h", *argv]
         with tempfile.TemporaryFile() as output:
             process = subprocess.Popen(
-                argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+                argv,
+                cwd=self.plan.directory or None,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
             )
             try:
                 while process.poll() is None:

@@ -10,11 +10,10 @@ import re
 from collections.abc import Iterable, Sequence
 
 from onethrone.harness import UsageError
-from onethrone.harness.kubernetes import pods
+from onethrone.harness.kubernetes import install, pods, secret_values
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.plan.kubernetes import API_SERVER
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs import consent
 from onethrone.harness.terminal.progress import Progress
 
 ASSUMED_MEMBERS = ("member-1", "member-2", "member-3")
@@ -36,16 +35,17 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
         return _with_running_pods(plan, Kubectl(table.context, table.namespace))
     if plan.hosts.names and bool(table.coordinators) == bool(table.coordinator_hosts):
         return plan
-
-    from onethrone.harness.kubernetes import install
-
-    objects = install.rendered(table) if table.manifests or table.chart else []
+    can_render = table.is_allowed or not table.chart  # rendering a chart asks the cluster for its API versions
+    objects = install.rendered(table) if can_render else []
+    secret_values.hide(objects)  # before the run saves another manifest that repeats one of these values
     members = declared_pods(objects, table.members)
     groups = [declared_pods(objects, selector) for selector in table.coordinators if selector != API_SERVER]
-    if (members and all(groups)) or dry_run:
+    is_certain = members and all(groups) and not table.command
+    if is_certain or dry_run or not table.is_allowed:
+        if not members:
+            progress.announce("only the cluster knows the pods of this plan, so this dry run assumes three members")
         coordinators = {pod for group in groups for pod in group}
         return _with_names(plan, pods.by_host(members) or ASSUMED_MEMBERS, pods.by_host(coordinators))
-    consent.check_plan(plan)
     progress.announce("installing the system once, to find out which pods it has")
     with install.installed(plan, progress, ()) as installed:
         return _with_running_pods(plan, installed.kubectl)
@@ -69,8 +69,8 @@ def declared_pods(objects: Sequence[Object], selector: str) -> list[pods.Pod]:
                 return []
             name, first = workload["metadata"]["name"], spec.get("ordinals", {}).get("start", 0)
             owner = name if workload["kind"] == "Deployment" else ""
-            for ordinal in range(first, first + spec.get("replicas", 1)):
-                found.append(pods.Pod("", f"{name}-{ordinal}", "", "", "", (), owner))
+            ordinals = range(first, first + spec.get("replicas", 1))
+            found += [pods.Pod("", f"{name}-{ordinal}", "", "", "", (), owner) for ordinal in ordinals]
     except (AttributeError, KeyError, TypeError):  # the API server explains an invalid manifest better than we could
         return []
     return found

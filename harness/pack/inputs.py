@@ -29,8 +29,7 @@ import tomli_w
 from onethrone.harness import UsageError, masking
 from onethrone.harness.filesystem import files
 from onethrone.harness.formats import toml
-from onethrone.harness.plan import secret_detection
-from onethrone.harness.plan import kubernetes_copies, left_out, original_system, supplies
+from onethrone.harness.plan import kubernetes_copies, left_out, original_system, secret_detection, supplies
 from onethrone.harness.plan.application import COPIES, VARIABLE
 from onethrone.harness.plan.kubernetes import FILE_KEYS
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item

@@ -20,10 +20,9 @@ from onethrone.harness import UsageError
 from onethrone.harness.filesystem import files
 from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.pack import evidence
-from onethrone.harness.plan import secret_detection
 from onethrone.harness.pack.evidence import EvidenceMask
 from onethrone.harness.pack.inputs import Inputs
-from onethrone.harness.plan import supplies
+from onethrone.harness.plan import secret_detection, supplies
 from onethrone.harness.plan.left_out import Item
 from onethrone.harness.report.outputs.page import report_run
 from onethrone.harness.results import packed_run, run_op

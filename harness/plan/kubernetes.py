@@ -146,6 +146,8 @@ def _why_invalid(key: str, text: str) -> str | None:
         return "must not start with '-', or contain a null character"
     if key in _FORMATS and not re.fullmatch(_FORMATS[key][0], text, re.ASCII):
         return f"must be {_FORMATS[key][1]}" + (f", not {text!r}" if text else "")
-    if key in (*FILE_KEYS, "directory") and os.path.isabs(text) and not os.path.exists(text):
+    if key in FILE_KEYS and os.path.isabs(text) and not os.path.exists(text):
         return f"there is no file or folder {text}"
+    if key == "directory" and text and not os.path.isdir(text):
+        return f"there is no folder {text}"
     return None

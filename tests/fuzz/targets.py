@@ -182,13 +182,28 @@ def _shrink(box: Box) -> list[str]:
 
 
 def plan(box: Box) -> str:
-    text = box.rng.choice([(box.corpus.run / "plan.toml").read_bytes(), _PLAN])
+    text = box.rng.choice([(box.corpus.run / "plan.toml").read_bytes(), _PLAN, _KUBERNETES_PLAN])
     box.write("schedule.json", (box.corpus.run / "schedule.json").read_bytes())
     box.write("ssh_config", SSH_CONFIG)
     text = toml_changed(box.rng, text)
     return box.write("plan.toml", box.changed(text, "text") if box.rng.randrange(2) else text)
 
 
+_KUBERNETES_PLAN = b"""
+system = "etcd"
+[hosts]
+names = ["etcd-0", "etcd-1", "etcd-2"]
+[kubernetes]
+context = "fuzz"
+allowed_context = "fuzz"
+manifests = ["."]
+chart = "repo/etcd"
+values = ["."]
+members = "app=etcd"
+container = "etcd"
+coordinators = ["api-server", "ops:app=operator"]
+coordinator_hosts = ["operator-1", "api-server"]
+"""
 _PLAN = b"""
 name = "nightly"
 seed = 7
@@ -241,7 +256,7 @@ _RUN: dict[str, list[str] | None] = {
     "--name": ["a"], "--system": ["onethrone", "zookeeper"], "--bug": ["none", "half-quorum"], "--heal-after": ["30s"],
     "--ssh": ["paramiko", "openssh"], "--json": None, "--quiet": None, "--dry-run": None, "--max-down": ["1"],
     "--never": ["n1"], "--set": ["tick_ms=100", "flags=-Xmx1g -Da='b c'", "config=snapCount=9\na : \\u0041"],
-    "--rate": ["50"], "--allow-host-clock": None, "--yes-i-own-these-hosts": None,
+    "--rate": ["50"], "--allow-host-clock": None, "--yes-i-own-these-hosts": None, "--allow-context": ["fuzz"],
 }  # fmt: skip
 
 
@@ -263,6 +278,7 @@ def _campaign_text(box: Box) -> bytes:
     text = rng.choice([
         (box.corpus.campaign / "campaign.toml").read_bytes(),
         TEMPLATE.format(path="campaign.toml").encode(),
+        _KUBERNETES_PLAN,
     ])  # fmt: skip
     if rng.randrange(2):
         text = text.replace(b"# ", b"").replace(b"#", b"")

@@ -132,12 +132,12 @@ def _raise_if_setup_is_broken(context: RunContext) -> None:
         return
     first, *others = context.host_problems.values()
     more = f" (and similar problems on {plural(len(others), 'more host')})" if others else ""
+    check_hosts = "Run `onethrone hosts check` to test the hosts, or"
+    if context.plan.kubernetes.enabled:
+        check_hosts = "Check the `members` selector and your NetworkPolicies, or run"
     raise HarnessError(
         f"no leader was elected, because of a problem with the test setup: {first}{more}",
-        remedy=(
-            "Run `onethrone hosts check` to test the hosts, or `onethrone system check` to test the "
-            "system's log patterns."
-        ),
+        remedy=f"{check_hosts} `onethrone system check` to test the system's log patterns.",
     )
 
 

@@ -78,4 +78,5 @@ def test_every_command_says_what_to_do_instead(command: str, capsys: pytest.Capt
         main(command.split())
     error = capsys.readouterr().err
     assert "Helm chart" in error
-    assert "write a Compose file" in error
+    assert 'chart = "' in error
+    assert "--allow-context" in error
