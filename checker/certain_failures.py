@@ -7,6 +7,7 @@ could still explain:
 1.  Its type is marked `needs_whole_run`. A server that cannot start, for example, may yet start.
 2.  A fault has changed a server's data, and may be the cause. The final reads can decide that (`checker.fault_impact`).
 3.  It is a deadline for a lease that passed so recently that work reports may still be buffered on a host.
+4.  It is so recent that Kubernetes may yet report that it was stopping a pod.
 
 Custom guarantees are not checked, because they may rely on the end of the history.
 
@@ -18,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from onethrone.checker import catalog
+from onethrone.checker.facts import kubelet
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.impact import worst_first
@@ -39,6 +41,8 @@ def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecor
     """
     with gc_paused():
         record = load_record(ops)
+        if record.run.kubernetes:
+            known_until = max(1, known_until - kubelet.LATE_NS)
         record.known_until = max(1, known_until - FOLDED_MAX_NS) if record.run.lease else known_until
         table = tabulate(record, record.run)
         results, _ = check_guarantees(table, catalog.guarantees_of(table.run.election).values())

@@ -261,7 +261,7 @@ class LiveTable:
         if self._needs_past(table):
             return
         record.clients = [op for op in record.clients if not restarts.found_port_closed(op)][-1:] or record.clients[-1:]
-        if table.ops("reconfigure") or table.when("data").may or table.run.replication:
+        if table.ops("reconfigure") or table.when("data").may or table.run.replication or table.run.kubernetes:
             return  # these leave facts that depend on old reports
         lasting = {times.fault for times in dns.fault_times(table) if times.over > then}
         faults = [fault for fault in table.faults if fault.until > then or fault in lasting]

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from onethrone.checker.facts import (
     candidates,
+    kubelet,
     members,
     replicas,
     restarts,
@@ -28,6 +29,7 @@ from onethrone.checker.schema import InvalidValue, RunOp, State, Stored
 FACTS = (
     sizes.facts,
     starvation.facts,
+    kubelet.facts,
     servers.facts,
     servers.broken_disks,
     servers.crashes,
@@ -39,7 +41,12 @@ FACTS = (
     candidates.facts,
 )
 """The functions that add facts to a table. The order matters: each may read the facts that earlier ones added."""
-UNCERTAINTY_SOURCES = (uncertainties.uncertainties, members.uncertainties, services.uncertainties)
+UNCERTAINTY_SOURCES = (
+    uncertainties.uncertainties,
+    members.uncertainties,
+    services.uncertainties,
+    kubelet.uncertainties,
+)
 _NO_RUN = Op(0, 0, "controller", "info", "run", {"ensemble": {"": {"sid": 0}}, "settings": {}, "faults_known": False})
 """A placeholder for a `run` op that cannot be read."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker.history import Op
+from onethrone.checker.kubelet_op import KubeletOp
 from onethrone.checker.schema import (
     UNSORTED_REPORTS,
     ConnectedOp,
@@ -42,6 +43,7 @@ CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "service-started": ServiceEvent,
     "connected": ConnectedOp,
     "health": HealthOp,
+    "kubelet": KubeletOp,
     "reconfigure": Reconfigure,
     "end": End,
 }

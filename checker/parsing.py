@@ -22,6 +22,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op, Process
+from onethrone.checker.kubelet_op import KubeletOp
 from onethrone.checker.op_types import CONTROLLER_OPS, SERVER_OPS, check_process
 from onethrone.checker.schema import (
     RESERVED_NAMES,
@@ -85,6 +86,8 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
     except msgspec.ValidationError as error:
         raise InvalidValue(f"the value of {f!r} is invalid: {error}") from None
     _check(op, value, run)
+    if kind is KubeletOp and run is not None and value.host not in (*run.ensemble, *run.services):
+        raise InvalidValue(f"'kubelet' is about {value.host!r}, which is not in the run's ensemble")
     op.value = value
     return True
 

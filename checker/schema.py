@@ -369,6 +369,8 @@ class RunOp(msgspec.Struct):
     """The user's applications, by name."""
     proxies: list[str] = []
     """The services between the applications and the members, by host. Empty in a run without applications."""
+    kubernetes: bool = False
+    """Whether the hosts are pods, which only the kubelet can restart (`checker.facts.kubelet`)."""
     simulated: bool = False
     """Whether the simulator wrote the history. Its background noise, such as connection resets, is not recorded."""
     faults_known: bool = True

@@ -25,6 +25,7 @@ from onethrone.checker import (
     fault_impact,
     group_results,
     insufficient_testing,
+    pod_restarts,
     scenarios,
     shortened_timeouts,
     summary,
@@ -107,6 +108,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The downtime, lost writes and duplicate writes of each of the user's applications."""
     stopped_early: EarlyStop | None = None
     """When and why the run stopped injecting faults, if it skipped some."""
+    kubernetes: list[str] = []
+    """What Kubernetes did to the pods, in a few clauses. Empty unless the run was on Kubernetes."""
 
     @property
     def outcome(self) -> Outcome:
@@ -236,7 +239,14 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         speed = shortened_timeouts.describe(self.speedup, self.results, self.fast_misses)
         dns_text, untested = self.dns_text, summary.describe_untested(self.results)
         snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
-        return " ".join(filter(None, [self.early_stop_text, dns_text, untested, speed, snapshots]))
+        return " ".join(
+            filter(None, [self.early_stop_text, dns_text, untested, speed, snapshots, self.kubernetes_text])
+        )
+
+    @property
+    def kubernetes_text(self) -> str:
+        """For a run on Kubernetes, a sentence that says what happened to its pods. Otherwise ""."""
+        return f"The cluster ran on Kubernetes: {'; '.join(self.kubernetes)}." if self.kubernetes else ""
 
     @property
     def early_stop_text(self) -> str:
@@ -406,6 +416,7 @@ def check_table(
         cluster_under_test=run.cluster_under_test,
         failovers=failovers.count(run, results),
         kept_unsynced=summary.kept_unsynced(table),
+        kubernetes=pod_restarts.describe(table),
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
         applications=downtime.summaries(table),
@@ -517,6 +528,7 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
         errors.summary(),
         summary.describe_changes(verdict.counts.get("changes", {})),
         services.describe(table.end),
+        verdict.kubernetes_text,
         scenarios.describe_briefly(verdict.scenarios),
     )
     verdict.notes, verdict.reported_errors = summary.notes(table, verdict.counts["unknown_f"]), errors.errors

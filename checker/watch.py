@@ -34,6 +34,9 @@ Otherwise the wait ends as `DEADLINE_PASSED`. It always ends, at the latest afte
 times the longer of the failover and step-down deadlines. The allowance for DNS faults (`checker.facts.dns`) is added to
 all these times.
 
+On Kubernetes, a wait first lasts until the kubelet has restarted the pods (`checker.facts.kubelet.awaited`). The times
+above count from then.
+
 Only full recovery waits again for a convergence that an earlier wait has shown cannot come (`checker.stuck_members`).
 
 Once the cluster needs no more time, the wait continues for the applications (`checker.application_watch`).
@@ -55,7 +58,7 @@ from typing import Final
 
 from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.application_watch import ApplicationWatch
-from onethrone.checker.facts import dns, replicas, restarts
+from onethrone.checker.facts import dns, kubelet, replicas, restarts
 from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
@@ -160,6 +163,10 @@ class Watch(ABC):
         """
         if (run := self._live.run) is None:
             return ""
+        if self.awaited_pods(now_ns):
+            self._live.step_at = now_ns  # the step is not complete until its pods run
+            self.awaited_applications = []
+            return ""
         self._needs_replicas = needs_replicas
         waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
         if self._live.is_malformed:
@@ -181,6 +188,11 @@ class Watch(ABC):
         if outcome == CONVERGED:
             self._live.forget_past(self.memory_ns)
         return outcome
+
+    def awaited_pods(self, now_ns: int) -> list[str]:
+        """Returns the pods that the kubelet has yet to restart, except those that the run has given up on."""
+        run = self._live.run
+        return kubelet.awaited(self._live.table, now_ns) if run and run.kubernetes else []
 
     def _end_wait_for_applications(self) -> None:
         """Notes which applications the wait gave up on, and prepares their watches for the next wait."""

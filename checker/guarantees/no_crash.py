@@ -28,18 +28,20 @@ agent (`Replication.agent`) hides such exits. Its server cannot start if it is s
 
 The same rules apply to the abort of a server's child process. Any other death of a child is only mentioned. The exits
 of candidates are not checked. A lock service is not under test, so its crash makes the run inconclusive.
+
+On Kubernetes, an exit that a probe or the deletion of the pod caused is not a crash either (`checker.facts.kubelet`).
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import pairwise, takewhile
 from typing import Any, Final, Literal, NamedTuple
 
-from onethrone.checker import reported_errors
+from onethrone.checker import pod_restarts, reported_errors
 from onethrone.checker.dns_outages import dns_outage
-from onethrone.checker.facts import dns, members
+from onethrone.checker.facts import dns, kubelet, members
 from onethrone.checker.facts.fact import Fact
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived, last_until
@@ -56,13 +58,32 @@ from onethrone.checker.wording import GuaranteeSummary, Phrases
 POWER_CUT: Final = "power-cut"
 """The fault type that loses unsynced data. It lists the same effects as a kill, so only its name identifies it."""
 
-Cause = Literal["ours", "explained", "by_design", "non_members", "rejoining", "children", "killed", "crash"]
+Cause = Literal[
+    "ours",
+    "explained",
+    "by_design",
+    "non_members",
+    "rejoining",
+    "children",
+    "killed",
+    "crash",
+    "kubernetes",
+    "oom",
+    "maybe-probe",
+]
 COUNTED: Final = {
     "explained": "exits caused by a fault",
     "by_design": "exits by design",
     "non_members": "exits of non-members",
     "rejoining": "exits while rejoining",
+    "kubernetes": "exits caused by Kubernetes",
 }
+UNCLEAR: Final = {
+    "killed": ("killed", "and no fault sent that signal"),
+    "oom": ("killed", "because it ran out of memory (OOMKilled); check the container's memory limit"),
+    "maybe-probe": ("maybe-probe", "and Kubernetes did not report whether a probe had killed it"),
+}
+"""The causes that make a run inconclusive, each with the code of the reason and the end of its message."""
 
 
 class Exit(NamedTuple):
@@ -75,12 +96,16 @@ class Exit(NamedTuple):
 def check(table: Table) -> Result:
     """Checks the exits of all servers. It takes the run's table, because an exit concerns all groups of a process."""
     came_up = table.ops("phase") or (table.end and table.end.complete)  # otherwise the run says what went wrong
-    by_host = [list(_exits(table, host)) for host in table.run.ensemble if came_up and host not in table.run.candidates]
+    exits_of = _exits_in_pod if table.run.kubernetes else _exits
+    by_host = [
+        list(exits_of(table, host)) for host in table.run.ensemble if came_up and host not in table.run.candidates
+    ]
     exits = sorted((one for own in by_host for one in own), key=lambda one: one.op.time)
     findings, reasons = Findings(table, GUARANTEE.name), []
     for op, cause in exits:
-        if cause == "killed":
-            reasons.append(_reason("killed", op, "and no fault sent that signal"))
+        if cause in UNCLEAR:
+            code, conclusion = UNCLEAR[cause]
+            reasons.append(_reason(code, op, conclusion))
         elif cause == "crash":
             reasons += _report_violation(table, findings, CRASH, op, "and no fault explains it")
     for own in by_host:
@@ -89,6 +114,7 @@ def check(table: Table) -> Result:
         for host in table.run.voters:
             _check_last_boot(table, findings, host)
     _check_restart_loops(table, findings)
+    pod_restarts.check_probes(table, findings)
     result = findings.result(_stats(exits), reasons)
     result.stats["crashes"] = len(_crashes(result)) + result.more_violations
     result.dns_outages = list(_dns_outages(table, exits))[:VIOLATIONS_MAX]
@@ -97,7 +123,7 @@ def check(table: Table) -> Result:
 
 def _crashes(result: Result) -> list[ViolationRecord]:
     """Returns the result's findings about servers that crashed or could not restart, whatever their level."""
-    return [finding for finding in result.findings if finding.code != RESTART_LOOP.code]
+    return [finding for finding in result.findings if finding.code in (CRASH.code, CANNOT_START.code)]
 
 
 def _check_restart_loops(table: Table, findings: Findings) -> None:
@@ -130,7 +156,7 @@ def store_reasons(table: Table) -> list[Reason]:
 # ---- what each exit counts as ----------------------------------------------------------------------------------------
 
 
-def _exits(table: Table, host: str) -> Iterator[Exit]:
+def _exits(table: Table, host: str) -> Iterable[Exit]:
     """Yields each exit of a host's server or of its child processes, in order, with its cause."""
     previous_at, our_stop = -FOREVER, None
     for op, *repeats in _reports(table, host):
@@ -148,6 +174,38 @@ def _exits(table: Table, host: str) -> Iterator[Exit]:
             yield Exit(op, _cause(table, op, previous_at, _is_rejoining(table, op, our_stop)))
         if op.f == "stopped":
             previous_at = op.time
+
+
+def _exits_in_pod(table: Table, host: str) -> list[Exit]:
+    """Returns the exits of a pod's container, and those of a server that was restarted inside it, in order."""
+    ending = table.when("stopping", "restarting", of=host).may
+    repeated = {same[0].index for same in _reports(table, host) if ending.touches(same[0].earliest, same[-1].latest)}
+    exits = [one for one in _exits(table, host) if one.op.index not in repeated]
+    previous_at = -FOREVER
+    for container in kubelet.containers(table, host):
+        if container.end:
+            exits.append(Exit(container.as_stopped(), _cause_in_pod(table, container, previous_at)))
+            previous_at = container.end.latest
+    return sorted(exits, key=lambda one: one.op.time)
+
+
+def _cause_in_pod(table: Table, container: kubelet.Container, previous_at: int) -> Cause:
+    """Classifies the exit of a container. `previous_at` is when the pod's previous container ended."""
+    op, ended_by = container.as_stopped(), kubelet.ended_by(table, container)
+    if ended_by == "fault":
+        return "ours"
+    if ended_by in ("probe", "deletion"):
+        return "kubernetes"
+    if container.end and container.end.value.reason == "OOMKilled":
+        return "oom"
+    if table.when("program", "paused", of=container.host).may.touches(op.earliest, op.latest) and any(
+        fault.f == "kill" and fault.value.process for fault in table.faults_at(op.time)
+    ):
+        return "explained"  # a container ends with its main program
+    started_at = max(previous_at, container.since - kubelet.NOTICE_NS)
+    is_rejoining = previous_at > -FOREVER and op.time <= _rejoined_at(table, container.host, started_at)
+    cause = _cause(table, op, previous_at, is_rejoining)
+    return "maybe-probe" if ended_by == "maybe-probe" and cause in ("crash", "killed") else cause
 
 
 def _is_during_failed_setup(table: Table, op: Op) -> bool:
@@ -393,6 +451,10 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
     if not (failed := [one.op for one in takewhile(lambda one: one.cause == "rejoining", unrecovered)]):
         return []
     last, healed_at = failed[0], _healed_at(table)
+    conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
+    is_backing_off = FOREVER - 1 in table.when("restarting", of=host).may
+    if is_backing_off and len(failed) > 1 and healed_at < FOREVER and kubelet.keeps_exiting(table, host):
+        return _report_violation(table, findings, CANNOT_START, last, conclusion)
     stopped = table.when("stopped", of=host).recorded
     unreported_at = FOREVER if exits[-1].op is last else last.time  # a later exit shows that there was a start
     started_at = next((since for since, _ in stopped.gaps(last.time, FOREVER)), unreported_at)
@@ -400,9 +462,8 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
     if table.stopping_at - started_at > 2 * cycle_ns:  # its last process has outlived those that failed
         return []
     was_retried = len(failed) > 1 and stopped.within(healed_at, last.earliest)
-    if not was_retried or table.checked_until - healed_at < table.run.convergence_ns:
+    if table.run.kubernetes or not was_retried or table.checked_until - healed_at < table.run.convergence_ns:
         return [_reason("crashed", last, "and never rejoined")]
-    conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
     return _report_violation(table, findings, CANNOT_START, last, conclusion)
 
 
@@ -531,7 +592,7 @@ GUARANTEE = Guarantee(
     ),
     category="safety",
     check=check,
-    violation_types=(CRASH, CANNOT_START, RESTART_LOOP),
+    violation_types=(CRASH, CANNOT_START, RESTART_LOOP, pod_restarts.PROBE_KILL),
     presumed=True,
     per_group=False,
     stat_labels={**COUNTED, "children": "other child process exits", "first_child": "first child process exit"},

@@ -34,7 +34,7 @@ from onethrone.harness.systems.toml_system import sources
 
 MASKED_SETTING = "********"
 _MAY_BE_COMMON = re.compile(r"[A-Za-z][a-z_-]{,23}|[\w.:-]{,6}|[\d.]{,15}")
-_FREE_TEXT = ("settings", "line", "text", "last_lines", "evidence", "error", "argv", "command")
+_FREE_TEXT = ("settings", "line", "text", "last_lines", "evidence", "error", "argv", "command", "message")
 """History keys with arbitrary text. A secret that appears there does not count as a word that the run uses."""
 _COMPRESSED = (b"\x1f\x8b", b"\xfd7zXZ", b"BZh9", b"\x28\xb5\x2f\xfd", b"PK\x03\x04")
 

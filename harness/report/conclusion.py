@@ -90,6 +90,7 @@ def conclusion(
         "Requests": [downtime_text.describe_requests(application) for application in verdict.applications],
         "Outage": _outage(verdict),
         "Settings": _describe_settings(verdict),
+        "Kubernetes": verdict.kubernetes,
         "Tested": tested,
         "Stopped": _early_stop(verdict),
         "Not tested": next(_untested(verdict), other_faults),

@@ -30,6 +30,7 @@ from onethrone.harness.report.causes import (
     circumstances,
     failovers,
     leases,
+    pods,
     servers,
     services,
     waits,
@@ -55,6 +56,7 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     **dict.fromkeys(["epoch-not-stored", "vote-not-stored"], servers.contradiction),
     "epoch-not-accepted": servers.epoch_not_accepted,
     **dict.fromkeys(["crash", "cannot-start"], servers.crash),
+    "probe-kill": pods.probe_kill,
     "restart-loop": servers.restart_loop,
     "service-unhealthy": services.unhealthy,
     "service-stayed-down": services.stayed_down,
@@ -148,6 +150,7 @@ def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explan
         cause = circumstances.add_circumstances(cause, cause.scope, group, violation)
     elif record.is_shrunk:
         cause = leases.with_every_fault(cause, record.timeline)
+    cause = pods.with_pod_events(cause, group, violation)
     notes = [note for note in record.timeline.notes if note.time <= violation.time]
     lines = [*cause.lines, *(ExplanationLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
     return explanation_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)

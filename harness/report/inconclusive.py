@@ -82,6 +82,15 @@ EXPLANATIONS = {
         "Something outside the test killed a server.",
         "Look for the kernel's OOM killer in the host's `dmesg`, then repeat the run.",
     ),
+    "pod-down": ("A pod did not come back.", "Read its log, and see what the kubelet reported on the timeline."),
+    "probe-loop": (
+        "A probe kept killing a pod after all faults were healed.",
+        "If the server only needs longer to start, add a startup probe, or raise the probe's failureThreshold.",
+    ),
+    "maybe-probe": (
+        "A server exited, and it is unknown whether a probe killed it.",
+        "Read the end of its log. With permission to get nodes/proxy, Onethrone can also count the probe's failures.",
+    ),
     "change-undecided": (
         "A membership change was still pending at the end of the run.",
         "See its outcome under Members in the report, and read the logs of the servers that have not applied it.",

@@ -8,10 +8,12 @@ from typing import Any
 from onethrone.checker.facts.clients import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, is_custom, note_text
+from onethrone.checker.kubelet_op import KubeletOp
 from onethrone.checker.vocabulary import ZAB, Vocabulary
 from onethrone.harness.report.formatting import as_dict, compact, truncate
 from onethrone.harness.timeline.membership import describe_change
 from onethrone.harness.timeline.timeline import PHASE_NAMES
+from onethrone.harness.timeline.transitions import typed
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
@@ -62,6 +64,8 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
         return f"the {value.get('step')} of {value.get('fault')} ({op.f}) is {_STEP_OUTCOMES[op.type]}"
     if op.f in ("phase", "reconfigure", "service-exited", "service-started", "connected", "health"):
         return _describe_controller(op, value)
+    if op.f == "kubelet":
+        return typed(value, KubeletOp).describe()
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
     predicates = {"state": f"is {_describe_state(value, words)}", "started": "starts", "stopped": "stops"}

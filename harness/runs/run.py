@@ -478,7 +478,7 @@ class _Run:
             self.progress.announce(hint)
         monitor = self._create_monitor(setup, recorder, run_op)
         rules = rules_of(setup.system)
-        needs_watch = _schedule_of(setup.faults).conditional or run_op.fast_deadlines
+        needs_watch = _schedule_of(setup.faults).conditional or run_op.fast_deadlines or run_op.kubernetes
         watch = rules.watch(recorder, monitor, first_op) if needs_watch else None
         self.progress.start_clock()
         deployment = self._create_deployment(setup, run_op, monitor)

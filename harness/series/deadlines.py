@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from onethrone.checker.facts import kubelet
 from onethrone.checker.facts.dns import allowance_ns
 from onethrone.checker.schema import BOOT_S
 from onethrone.checker.watch import PAST_DEADLINE, longest_application_wait_ns, longest_wait_ns
@@ -128,6 +129,8 @@ def _extra_wait_s(history: Path) -> float:
         return 0.0
     hold_s = allowance_ns(None, run.lookup_times) / 1e9
     hold_s += 2 * PAST_DEADLINE * max(0.0, run.boot_ns / 1e9 - BOOT_S)  # one restart in each recovery phase
+    if run.kubernetes:
+        hold_s += 3 * kubelet.WAIT_MAX_NS / 1e9  # it takes several restarts to prove that a pod cannot start
     if run.applications:
         hold_s += 2 * longest_application_wait_ns(run) / 1e9  # the recovery phases may have no step between them
     lease_wait_s = 3 * PAST_DEADLINE * run.lease.failover_deadline_s if run.lease else 0.0

@@ -47,6 +47,7 @@ from onethrone.checker.facts.clients import BUILT_IN
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.history.custom import note_text
+from onethrone.checker.kubelet_op import KubeletOp
 from onethrone.checker.membership import Membership
 from onethrone.checker.schema import (
     End,
@@ -276,7 +277,10 @@ class Timeline:
         """The transitions of each service that is a coordinator, has a health check, has exited or had a fault."""
         self.health: dict[str, list[HealthChange]] = {}
         """By host, each change in the result of its health check. A timeline with a window keeps only the latest."""
+        self.kubelet: list[Op] = []
+        """The `kubelet` ops, with typed values. A timeline with a window keeps none."""
         self._exited: set[str] = set()
+        self._restarting: set[str] = set()
         self.leaderships: list[Leadership] = []
         self.lease_leaderships = LeaseLeaderships(LeaseTerms("none", 0, 0, 0))
         """The leaderships of the candidates for a lease. In such a run, `leaderships` are those of the lock service."""
@@ -469,7 +473,7 @@ class Timeline:
                 self.lease_leaderships = LeaseLeaderships(self.run.lease)
             self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
             self._update_services(op, self.run.coordinators)
-        elif op.f in ("service-exited", "service-started", "health") and self.run:
+        elif op.f in ("service-exited", "service-started", "health", "kubelet") and self.run:
             self._feed_service(self.run, op, fields)
         elif op.f == "group":
             group = typed(fields, GroupOp)
@@ -490,7 +494,10 @@ class Timeline:
         return []
 
     def _feed_service(self, run: RunOp, op: Op, fields: dict[str, Any]) -> None:
-        """Records that a service exited or started again, or the result of a health check."""
+        """Records that a service exited or started again, the result of a health check, or a pod's event."""
+        if op.f == "kubelet":
+            self._feed_kubelet(msgspec.structs.replace(op, value=typed(fields, KubeletOp)))
+            return
         if op.f == "health":
             self._feed_health(op, typed(fields, HealthOp))
             return
@@ -501,6 +508,16 @@ class Timeline:
         else:
             self._exited.difference_update(hosts)
         self._update_services(op, hosts)
+
+    def _feed_kubelet(self, op: Op) -> None:
+        """Keeps a typed `kubelet` op, and shows a coordinator as down while its container is not running."""
+        if self._window_ns is None:
+            self.kubelet.append(op)
+        if op.value.event == "stopped":
+            self._restarting.add(op.value.host)
+        elif op.value.event == "started":
+            self._restarting.discard(op.value.host)
+        self._update_services(op, ())
 
     def _feed_health(self, op: Op, health: HealthOp) -> None:
         """Adds a health check's result to the host's list if the result has changed, and updates the service states."""
@@ -566,6 +583,7 @@ class Timeline:
         holding = [one for one in faults if one.outcome == "verified" and one.until is None]
         stopped = [host for host, changes in self.health.items() if changes[-1].health.status == "stopped"]
         why_down = dict.fromkeys(stopped, "it is not running") | dict.fromkeys(self._exited, "it exited by itself")
+        why_down |= dict.fromkeys(self._restarting, "it is waiting for the kubelet")
         why_down |= {host: f"{fault.type} ({fault.id})" for fault in holding for host in fault.takes_down}
         for host, states in self.services.items():
             if (host in why_down) != (states[-1].role == "down"):

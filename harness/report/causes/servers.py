@@ -196,6 +196,8 @@ def crash(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosi
     For a server that cannot start, the relevant faults are those around its first outage after it last served.
     """
     op, host = proof[0], violation.servers[0]
+    if op.f == "kubelet":
+        op = msgspec.structs.replace(op, process=host, f="stopped", value=as_dict(op.value).get("exit"))
     states = [state for state in group.between(host, 0, op.time) if state.time < op.time or state.is_report]
     served = max((state.time for state in states if is_settled(state)), default=0)
     if op.f == "complaint":  # The server's agent stays up, so there is no exit to show.

@@ -182,7 +182,7 @@ class LossFinder:
             takers = [i for i in self._faults.during(decided, ended_by.time) if leadership.host in i.down]
             if not takers and ended_by.time < self._timeline.shutdown:
                 faults = (impact.fault for impact in impacts if leadership.host in impact.fault.affected("disk"))
-                return loss._replace(cause="crashed", fault=next(faults, None))
+                return loss._replace(cause=self._cause_of_exit(leadership, ended_by.time), fault=next(faults, None))
         challenge = None if self._run.replication else self._challenge(leadership, time, end)
         for impact, cause in by_faults:
             long_enough = cause.cause == "transferred" or 2 * (impact.until - impact.since) >= self._timeout_ns
@@ -201,6 +201,12 @@ class LossFinder:
             if removal and (fault.since if fault else removal.requested) <= time:
                 return removal
         return None
+
+    def _cause_of_exit(self, leadership: Leadership, time: int) -> Cause:
+        """Returns "stopped" if Kubernetes had asked a leader to stop when it exited at `time`, or else "crashed"."""
+        ops = (op for op in self._timeline.kubelet if op.value.host == leadership.host and op.earliest <= time)
+        events = [op.value.event for op in ops if op.value.event in ("started", "killing", "deleted")]
+        return "stopped" if events and events[-1] != "started" else "crashed"
 
     def _by_fault(self, loss: LeadershipLoss, impact: Impact, separating: _Separating) -> LeadershipLoss | None:
         """Returns the loss with this fault as its cause, or None if the fault is not enough to cause it.

@@ -6,6 +6,7 @@ Times are in whole microseconds. A host is given as its lane number, and a group
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from operator import itemgetter
 from typing import Any, get_args
 
 import msgspec
@@ -15,6 +16,7 @@ from onethrone.checker.schema import Role
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.chart.health import health_data
 from onethrone.harness.report.chart.lanes import Lanes
+from onethrone.harness.report.chart.pods import pod_data, pod_notes
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.faults import fault_data
 from onethrone.harness.report.formatting import US, compact, truncate, visible
@@ -61,6 +63,7 @@ def run_data(
     numbered = [finding_data(row.violation, row) for row in violations]
     blamed = {line.fault for line in opening.lines}
     notes = [{"t": note.time // US, "text": truncate(visible(note.text), NOTE_MAX)} for note in timeline.notes]
+    notes = sorted([*notes, *pod_notes(timeline)], key=itemgetter("t"))
     return {
         "end": timeline.now // US,
         "observed": [time // US for time in observed_period(timeline)],
@@ -84,6 +87,7 @@ def run_data(
         **({"notes": notes} if notes else {}),
         **membership_data(timeline, lane_of),
         **health_data(timeline, lane_of),
+        **pod_data(timeline, lane_of),
         "faults": [
             fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
             for fault in timeline.faults.values()

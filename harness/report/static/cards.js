@@ -159,6 +159,9 @@ const healthCard = (lane, { a, b, passed, status, text }) => {
   return card(title, [...spanRows(a, b), ["Docker's status", status]], passed ? '' : text);
 };
 
+const podCard = (lane, { a, b, title, events }) =>
+  card(`${withRole(lane.host)}: ${title}`, spanRows(a, b), events.join('; '));
+
 const findingCard = (finding) => {
   const { guarantee, code, t, a, b, length, hasDeadline, message } = finding;
   const period = [
@@ -179,6 +182,7 @@ const cardOf = (hit, whole) => {
   if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
+  if (hit.health?.events) return podCard(hit.lane, hit.health);
   if (hit.health) return healthCard(hit.lane, hit.health);
   if (hit.member) return memberCard(hit.lane, hit.member);
   if (hit.phase)

@@ -10,7 +10,8 @@ const PASSING_STRIP = 2; // Thinner, so that a failure stands out by its shape a
 const COLORS = { 'check-passes': 'good', 'check-starting': 'dim', 'check-fails': 'amber', 'check-unhealthy': 'bad' };
 
 const periodsOf = (lane) => run.health?.[lane.index] ?? [];
-const legendEntryOf = ({ passed, status }) => {
+const legendEntryOf = ({ entry, passed, status }) => {
+  if (entry) return entry; // the state of a pod (see report/chart/pods.py)
   if (passed) return 'check-passes';
   return status === 'healthy' ? 'check-fails' : `check-${status}`;
 };

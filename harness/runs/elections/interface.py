@@ -65,6 +65,12 @@ class RunWatch:
             self.catch_up()
             return self._watch.is_late(self._recorder.now())
 
+    def awaited_pods(self) -> list[str]:
+        """Returns the pods that the kubelet has yet to restart, except those that the run has given up on."""
+        with self._lock:
+            self.catch_up()
+            return self._watch.awaited_pods(self._recorder.now())
+
     def describe_deadline(self) -> str:
         """Returns what is still wrong, for a wait that has just ended as `DEADLINE_PASSED`."""
         return self._watch.describe_deadline()

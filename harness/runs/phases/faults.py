@@ -109,6 +109,7 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         failures=None if plan.nemesis.schedule else _create_failure_watch(context),
         end_by=context.end_by,
         hosts_start_faults=context.cluster.pods is None,  # a fault has to be repeated in a replacement pod
+        always_awaits_recovery=context.run_op.kubernetes,
     )
 
 

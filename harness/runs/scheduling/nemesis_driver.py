@@ -38,6 +38,7 @@ import networkx  # noqa: F401 - imported on first use, it delayed a partition by
 
 from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.facts import kubelet
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.insufficient_testing import describe_early_stop
 from onethrone.checker.schema import OUT_OF_TIME, EarlyStop
@@ -89,6 +90,8 @@ LOG = logging.getLogger("onethrone.nemesis")
 STEPS_AT_ONCE = 6
 LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
 """A wait between two rounds is logged if it exceeds both this multiple of `detect_s` and this many seconds."""
+KUBELET_NOTICE_S = 5.0
+"""How long the run waits for the kubelet before it tells the user."""
 APPLICATION_NOTICE_S = 10.0
 """Seconds of waiting only for an application after which the user is told why nothing is happening."""
 POLL_S = 0.05
@@ -128,6 +131,7 @@ class NemesisDriver:
         failures: FailureWatch | None = None,
         end_by: float = math.inf,
         hosts_start_faults: bool = True,
+        always_awaits_recovery: bool = False,
     ) -> None:
         """Prepares to execute `schedule`.
 
@@ -144,16 +148,21 @@ class NemesisDriver:
             failures: If given, the remaining faults are skipped once this finds a certain failure. Requires `watch`.
             end_by: The `time.monotonic` value by which the schedule should be over, even if faults have to be skipped.
             hosts_start_faults: Whether a host may start a triggered fault without asking the controller.
+            always_awaits_recovery: Whether the recovery phases wait for the cluster even in a schedule with fixed
+                times, which cannot know how long the kubelet will take. Requires `watch`.
         """
         self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=hosts_start_faults)
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
         self._watch = watch
+        self._pods_awaited_since: dict[str, float] = {}
+        """When the wait for each pod began. It is infinite once the user has been told."""
         self._election = election
         self._objection = objection
         self._extends_for_applications = extends_for_applications
         self._failures = failures
         self._end_by = end_by
+        self._adds_recovery_waits = always_awaits_recovery and not schedule.until
         self.stopped_early: EarlyStop | None = None
         """When and why the remaining faults were skipped, if they were."""
         self._send_all = send_all
@@ -325,6 +334,10 @@ class NemesisDriver:
             lost_s += self._wait_while(lambda: self._scheduler.has_overdue_trigger)
         if entry.phase in RECOVERY_PHASES:
             lost_s += self._wait_while(lambda: self._scheduler.changes_members)
+        if self._watch and self._adds_recovery_waits and entry.phase in ("everyone", "end"):
+            began, ending = time.monotonic(), "majority" if entry.phase == "everyone" else "everyone"
+            self._await_outcome(TimelineEntry(entry.at_s, WAIT, wait=ending), self._watch, needs_replicas=False)
+            lost_s += time.monotonic() - began
         began = time.monotonic()
         if entry.step != WAIT and self._hold_while_late(self._stop_if_due):
             self._check_for_failure(entry)
@@ -404,6 +417,7 @@ class NemesisDriver:
         if self._is_wait_needless(entry, 0.0):
             return "", 0.0
         while self._awaits_change(entry) or not (outcome := watch.outcome(needs_replicas)):
+            self._awaits_kubelet()
             if polled - began > long_s:
                 self._check_for_failure(entry)
             if self._ends_within(POLL_S) or self._is_wait_needless(entry, time.monotonic() - began):
@@ -430,17 +444,29 @@ class NemesisDriver:
             return 0.0
         self._progress.log(f"waiting for {join_names(sorted(awaited))} to rejoin before the next fault")
         started, deadline_s = time.monotonic(), self._rejoins.deadline_s
+        running_at = started
         while (awaited := self._awaited()) and not (self._stop_if_due() or self._ends_within(POLL_S)):
-            if time.monotonic() - started > deadline_s:
+            if self._awaits_kubelet():
+                running_at = time.monotonic()
+            elif time.monotonic() - running_at > deadline_s:
                 self._rejoins.overdue |= awaited
                 late = join_names(sorted(awaited))
                 self._progress.log(
                     f"{late} did not rejoin within {deadline_s:.0f} s; skipping faults that would take too many "
                     "servers down"
                 )
-        waited_s = time.monotonic() - started
-        self._rejoins.note_wait(waited_s)
-        return waited_s
+        self._rejoins.note_wait(time.monotonic() - running_at)
+        return time.monotonic() - started
+
+    def _awaits_kubelet(self) -> bool:
+        """Returns True if the kubelet has yet to restart a pod. Tells the user once if that is taking long."""
+        now, pods = time.monotonic(), self._watch.awaited_pods() if self._watch else []
+        self._pods_awaited_since = {pod: self._pods_awaited_since.get(pod, now) for pod in pods}
+        if slow := [pod for pod, since in self._pods_awaited_since.items() if now - since > KUBELET_NOTICE_S]:
+            self._pods_awaited_since |= dict.fromkeys(slow, math.inf)
+            limit_s = kubelet.WAIT_MAX_NS / 1e9
+            self._progress.announce(f"waiting for the kubelet to restart {join_names(slow)} (at most {limit_s:.0f} s)")
+        return bool(pods)
 
     def _awaited(self) -> set[str]:
         """Returns the servers that must rejoin before the next fault, except those that are already overdue."""

@@ -698,6 +698,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     value["ensemble"] |= services.service_entries(system, sids, list(service_hosts(plan, system).values()))
     if upgrades:
         value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
+    value |= {"kubernetes": True} if plan.kubernetes.enabled else {}
     value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))
     if policy := msgspec.to_builtins(warning_policy.of_plan(plan)):
         value["warning_policy"] = policy

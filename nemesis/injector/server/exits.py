@@ -37,7 +37,6 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
     """
     lines = _tail(definition["stdout"], offset)
     cause = [_cause(lines)] if lines else []
-    quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
     ending = "\n".join([*filter(_PANIC.match, cause), *lines[-MATCHED_LINES:]])
     status = code if code >= 0 else 128 - code  # as a shell reports death by a signal
     fault_types = {
@@ -46,8 +45,19 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
         if design.get("status") in (None, status) and (design.get("line") or "") in ending
         for fault_type in design["faults"]
     }
-    fields = {"last_lines": [line[:QUOTED_CHARS] for line in quoted], "permitted_by": sorted(fault_types)}
+    fields = {"last_lines": _quote(cause, lines), "permitted_by": sorted(fault_types)}
     return {name: value for name, value in fields.items() if value}
+
+
+def quoted_lines(lines: list[str]) -> list[str]:
+    """Returns the field `last_lines` for a process whose output ended with these lines, of which there must be one."""
+    return _quote([_cause(lines)], lines)
+
+
+def _quote(cause: list[str], lines: list[str]) -> list[str]:
+    """Returns the line in `cause`, if any, and the last few other lines, all truncated."""
+    quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
+    return [line[:QUOTED_CHARS] for line in quoted]
 
 
 def _cause(lines: list[str]) -> str:

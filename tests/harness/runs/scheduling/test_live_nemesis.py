@@ -81,6 +81,9 @@ class Bench:
     def catch_up(self) -> None:
         pass
 
+    def awaited_pods(self) -> list[str]:
+        return []
+
     def is_late(self) -> bool:
         return False
 

@@ -172,6 +172,9 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         def outcome(self, needs_replicas: bool) -> str:
             return next(self.outcomes)
 
+        def awaited_pods(self) -> list[str]:
+            return []
+
         def is_late(self) -> bool:
             return False
 
@@ -199,6 +202,9 @@ def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
     events: list[str] = []
 
     class LateCluster:
+        def awaited_pods(self) -> list[str]:
+            return []
+
         def is_late(self) -> bool:
             """Three times after each step."""
             is_late = bool(events) and events[-3:] != ["late"] * 3

@@ -1,0 +1,201 @@
+"""Turns the `kubelet` ops into facts (docs/checking.md, "Kubernetes").
+
+Only the kubelet can start a container, so a pod is `down` from any exit until the next start, as if a fault held it.
+Whether the exit itself was acceptable is a question for `no-crash`.
+
+    ops      killing or deleted     stopped                        started
+    facts    |------ stopping ------|------ down, restarting ------|
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from msgspec.structs import replace
+
+from onethrone.checker.facts.fact import EFFECTS, Extent, Fact, Rows, Uncertainty, View
+from onethrone.checker.facts.intervals import FOREVER, Intervals, union
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.kubelet_op import Probe
+from onethrone.checker.results import Reason
+
+WAIT_MAX_NS: Final = 360 * 10**9
+"""How long a run waits for one restart. The kubelet's back-off is at most 300 s."""
+LATE_NS: Final = 10 * 10**9
+"""How long Kubernetes may take to report why a container exited."""
+NOTICE_NS: Final = 10**9
+"""How long a container may have been running when the injector notices it."""
+SETTLE_NS: Final = 60 * 10**9
+"""How long a correct pod may fail to start after a fault. The cluster's DNS and the server may each cache for 30 s."""
+RESTARTS_MAX: Final = 6
+"""How many restarts of one pod a run waits for after a step of the nemesis."""
+
+EndedBy = Literal["fault", "probe", "deletion", "maybe-probe", "itself"]
+
+
+@dataclass
+class Container:
+    """One run of a pod's container.
+
+    Attributes:
+        since: When it started, in ns. If the injector never saw it, when the previous container ended.
+        end: Its `exited` op, or else its `stopped` op. None while it runs.
+        signal: The `killing` or `deleted` op with which Kubernetes began to stop it.
+    """
+
+    host: str
+    since: int
+    end: Op | None = None
+    signal: Op | None = None
+
+    @property
+    def until(self) -> int:
+        """When it ended, in ns, or `FOREVER`."""
+        return self.end.time if self.end else FOREVER
+
+    def as_stopped(self) -> Op:
+        """Returns its end in the form of a server's `stopped` op."""
+        assert self.end is not None
+        return replace(self.end, process=self.host, f="stopped", value=self.end.value.exit)
+
+
+def pods(table: Table) -> list[str]:
+    """Returns the hosts that have `kubelet` ops."""
+    return sorted({op.value.host for op in table.ops("kubelet")})
+
+
+@derived
+def ops_of(table: Table, host: str, *events: str) -> list[Op]:
+    """Returns a host's `kubelet` ops with one of these events, by time."""
+    return [op for op in table.ops("kubelet") if op.value.host == host and op.value.event in events]
+
+
+@derived
+def containers(table: Table, host: str) -> list[Container]:
+    """Returns the runs of a host's container, in order."""
+    runs = [Container(host, 0)]
+    for op in ops_of(table, host, "started", "stopped", "exited"):
+        last = runs[-1]
+        if op.value.event == "started":
+            if last.end:
+                runs.append(Container(host, op.time))
+        elif last.until in (FOREVER, op.time):
+            last.end = op
+        else:
+            runs.append(Container(host, last.until, op))
+    for op in ops_of(table, host, "killing", "deleted"):
+        if run := next((run for run in runs if run.since <= op.latest and op.earliest <= run.until), None):
+            run.signal = run.signal or op
+    return runs
+
+
+@derived
+def held(table: Table, host: str, view: View) -> Intervals:
+    """Returns when a fault kept a host's container down."""
+    return union(fault.effects.get(Fact("down", host), Extent()).seen(view) for fault in table.faults)
+
+
+def ended_by(table: Table, container: Container) -> EndedBy:
+    """Returns who ended a container that is no longer running."""
+    end, signal = container.end, container.signal
+    assert end is not None
+    stopped = end.value.exit
+    # A long hold is renewed by killing the container as it starts, which the runtime may report as a failed start.
+    may_be_renewal = not stopped.is_failure or end.value.reason == "StartError"
+    if stopped.asked or (may_be_renewal and held(table, container.host, "may").touches(end.earliest, end.latest)):
+        return "fault"
+    if signal and signal.value.event == "killing":
+        return "probe"
+    if end.value.terminating or (signal and end.value.event == "stopped"):
+        return "deletion"
+    if end.value.probe is None or stopped.is_abort or end.value.reason == "OOMKilled":
+        return "itself"
+    # The failures need not have been consecutive, so they prove a kill only if something can have upset the probe.
+    was_disturbed = table.when(*EFFECTS).may.overlapping(last_probed_at(end), end.earliest)
+    return "probe" if end.value.failures and was_disturbed and not stopped.is_failure else "maybe-probe"
+
+
+def last_probed_at(op: Op) -> int:
+    """Returns the earliest time, in ns, at which the probe in a `killing` or `exited` op began its last try."""
+    probe: Probe = op.value.probe
+    return op.earliest - int((probe.period_s + probe.timeout_s + op.value.grace_s) * 1e9)
+
+
+def probe_kill(table: Table, container: Container) -> Op | None:
+    """Returns the op that names the probe which killed a container, or None if no probe is known to have done so."""
+    if container.signal and container.signal.value.probe:
+        return container.signal
+    if container.end and container.end.value.probe and ended_by(table, container) == "probe":
+        return container.end
+    return None
+
+
+def facts(table: Table) -> Rows:
+    """Yields the facts `stopping`, `down` and `restarting` for each pod."""
+    for host in pods(table):
+        starts = Intervals((op.time, op.time + 1) for op in ops_of(table, host, "started"))
+        for container in containers(table, host):
+            if signal := container.signal:
+                # A paused server cannot react to SIGTERM, and a fault that deletes the pod has its own facts.
+                stopping = Intervals([(signal.earliest, container.until)]) - table.when("paused", of=host).sure
+                if signal.value.probe or not held(table, host, "may").touches(signal.earliest, signal.latest):
+                    yield Fact("stopping", host), Extent.exactly(stopping - held(table, host, "sure"))
+            if end := container.end:
+                until = starts.first_from(end.time)
+                sure = Intervals([(end.latest, until - NOTICE_NS if until < FOREVER else FOREVER)])
+                extent = Extent(sure, Intervals([(end.earliest, until)]), Intervals([(end.time, until)]))
+                yield Fact("down", host), extent
+                yield Fact("restarting", host), extent
+
+
+def uncertainties(table: Table) -> Iterator[Uncertainty]:
+    """Yields an uncertainty for the time in which a server may have been shutting down without an Event saying so."""
+    for host in pods(table):
+        reason = Reason("maybe-probe", f"the kubelet may have been stopping {host}", (host,))
+        for container in containers(table, host):
+            if container.end and not container.signal and ended_by(table, container) in ("probe", "maybe-probe"):
+                since = max(container.since, container.until - round(container.end.value.grace_s * 1e9))
+                yield Uncertainty(reason, ("wait",), since, container.until)
+
+
+@derived
+def last_step_at(table: Table) -> int:
+    """Returns the time of the last op of any fault, in ns, or 0."""
+    return max((fault.ops[-1].time for fault in table.faults), default=0)
+
+
+def keeps_exiting(table: Table, host: str) -> bool:
+    """Returns True if a pod has exited repeatedly since the last fault, for longer than that fault can explain."""
+    step_at = last_step_at(table)
+    ends = [run.until for run in containers(table, host) if step_at < run.until < FOREVER]
+    # A server may need its peers in order to start, so the time counts from when the kubelet first retried each pod.
+    retries = [step_at]
+    for pod in table.hosts("restarting", step_at, step_at + 1):
+        tries = (op.time for op in ops_of(table, pod, "started", "exited") if op.time > step_at)
+        retries.append(next(tries, FOREVER))
+    return len(ends) > 1 and ends[-1] - max(retries) > max(SETTLE_NS, table.run.convergence_ns)
+
+
+def awaited(table: Table, now_ns: int) -> list[str]:
+    """Returns the pods for whose restart by the kubelet a run in progress should keep waiting."""
+    return [host for host in pods(table) if _is_awaited(table, host, now_ns)]
+
+
+def _is_awaited(table: Table, host: str, now_ns: int) -> bool:
+    """Returns True if the kubelet has yet to restart a pod, still has time to, and the restart is likely to help."""
+    now, step_at = FOREVER - 1, last_step_at(table)
+    if now not in table.when("restarting", "stopping", of=host).may or now in held(table, host, "may"):
+        return False
+    runs = containers(table, host)
+    ends = [run.end for run in runs if run.end]
+    if len(ends) > 1 and all(end.value.exit.is_abort for end in ends[-2:]):
+        return False  # the run has failed already
+    recent = [end for end in ends if end.time > step_at]
+    if recent and table.faults_at(now):
+        return False  # the fault may be why it exits, and each further try would double the back-off
+    last = runs[-1].end or runs[-1].signal
+    since = max([last.time if last else 0, *(until for _, until in held(table, host, "may"))])
+    return now_ns - since < WAIT_MAX_NS and len(recent) <= RESTARTS_MAX and not keeps_exiting(table, host)

@@ -1,0 +1,106 @@
+"""Reports the probes that killed a server, and the pods that did not come back (docs/checking.md, "Kubernetes")."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from onethrone.checker.facts import kubelet
+from onethrone.checker.facts.fact import EFFECTS
+from onethrone.checker.facts.intervals import FOREVER, union
+from onethrone.checker.facts.kubelet import Container
+from onethrone.checker.facts.table import Table
+from onethrone.checker.findings import Findings
+from onethrone.checker.history import Op
+from onethrone.checker.interface import ViolationType
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import Reason, format_duration, seconds
+
+PROBE_KILL = ViolationType(
+    code="probe-kill",
+    severity="medium",
+    title="a probe killed a running server",
+    impact=lambda of: f"A Kubernetes probe killed the running server in {of.servers}",
+)
+
+
+def _kills(table: Table) -> Iterator[tuple[Container, Op]]:
+    """Yields each container that a probe killed, with the op that names the probe."""
+    for host in kubelet.pods(table):
+        for container in kubelet.containers(table, host):
+            if op := kubelet.probe_kill(table, container):
+                yield container, op
+
+
+def _impairment(table: Table, kill: Op) -> str | None:
+    """Returns why a server could not answer the probe that killed it, such as "paused", or None if it could."""
+    host, since = kill.value.host, kubelet.last_probed_at(kill)
+    if table.when("paused", "program", of=host).may.touches(since, kill.latest):
+        return "paused"
+    if kubelet.held(table, host, "may").touches(kill.earliest, kill.latest):
+        return "being stopped"
+    if 2 * table.when("starved", "cpu", of=host).recorded.within(since, kill.time).length_ns > kill.time - since:
+        return "short of CPU time"
+    return None
+
+
+def check_probes(table: Table, findings: Findings) -> None:
+    """Adds a `probe-kill` finding for each server that a probe killed although nothing kept the server from running."""
+    for container, op in _kills(table):
+        if _impairment(table, op):
+            continue
+        host, probe = container.host, op.value.probe
+        message = f"the kubelet killed {host} for failing its {probe.describe()}, although its server was running"
+        failures = [
+            failure.index
+            for failure in kubelet.ops_of(table, host, "probe-failed")
+            if failure.value.probe == probe and kubelet.last_probed_at(op) <= failure.time <= op.latest
+        ]
+        finding = findings.new(PROBE_KILL, message, [*failures[-1:], op.index], [host], op.time)
+        finding.advice = (
+            f"Make the {probe.name} probe ({probe.action}) check only the server's own process, and leave checks that "
+            "need a quorum or a peer to the readiness probe. If it already does, raise its failureThreshold"
+        )
+        findings.append(finding, ("presence",))
+
+
+def reasons(table: Table) -> Iterator[Reason]:
+    """Yields an inconclusive reason for each pod that did not come back, or that a probe kills without any fault."""
+    for host in kubelet.pods(table):
+        for since, _ in table.when("restarting", "stopping", of=host).may.overlapping(FOREVER - 1, FOREVER):
+            waits = [op.value for op in kubelet.ops_of(table, host, "waiting") if op.time >= since]
+            why = f" ({waits[-1].describe()})" if waits else ""
+            yield Reason("pod-down", f"{host} went down at {seconds(since)} s, and did not come back{why}", (host,))
+    late = [(container, op) for container, op in _kills(table) if container.since > kubelet.last_step_at(table)]
+    for host, op in {container.host: op for container, op in _kills(table)}.items():
+        # One more kill can be an aftereffect, for example while the peers are still waiting for the kubelet.
+        is_repeated = len([container for container, _ in late if container.host == host]) > 1
+        is_provoked = table.when(*EFFECTS, of=frozenset(kubelet.pods(table)) - {host}).may.touches(
+            kubelet.last_probed_at(op), op.time
+        )
+        if is_repeated or (kubelet.last_probed_at(op) > _recovered_by(table) and not is_provoked):
+            message = f"the {op.value.probe.describe()} of {host} still killed it after all faults were healed"
+            yield Reason("probe-loop", message, (host,))
+
+
+def _recovered_by(table: Table) -> int:
+    """Returns when the cluster had to have recovered from the last fault, in ns."""
+    return kubelet.last_step_at(table) + table.run.convergence_ns
+
+
+def describe(table: Table) -> list[str]:
+    """Returns clauses that sum up what Kubernetes did to the pods. The list is empty for a run without Kubernetes."""
+    if not table.run.kubernetes:
+        return []
+    pods = kubelet.pods(table)
+    waits = [table.when("restarting", of=host).recorded - kubelet.held(table, host, "recorded") for host in pods]
+    waited = format_duration(seconds(union(waits).within(0, table.stopping_at).length_ns))
+    clauses = [f"pods waited {waited} for the kubelet to restart them" if any(waits) else "no pod was restarted"]
+    kills = Counter((op.value.host, op.value.probe, _impairment(table, op)) for _, op in _kills(table))
+    for (host, probe, impairment), count in kills.items():
+        times = f" {plural(count, 'time')}" if count > 1 else ""
+        clauses.append(f"the {probe.describe()} killed {host}{times} while it was {impairment or 'running'}")
+    ended = [run for host in pods for run in kubelet.containers(table, host) if run.end]
+    if deleted := sorted({run.host for run in ended if kubelet.ended_by(table, run) == "deletion"}):
+        clauses.append(f"something other than Onethrone deleted or evicted {join_with_and(deleted)}")
+    return clauses

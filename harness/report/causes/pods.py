@@ -1,0 +1,75 @@
+"""Explains what Kubernetes contributed to a finding: a probe that killed a server, or a pod that lost its data."""
+
+from __future__ import annotations
+
+from onethrone.checker import catalog
+from onethrone.checker.history import Op
+from onethrone.checker.results import ViolationRecord
+from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, in_quotes
+from onethrone.harness.report.causes.record import Group
+from onethrone.nemesis.formatting import join_names
+
+_TEMPORARY_VOLUMES = {"emptyDir", "ephemeral"}
+_OF_ONE_SERVER = ("crash", "cannot-start", "not-following", "not-caught-up", "did-not-rejoin")
+"""The codes of findings that only the loss of that server's own data can explain."""
+
+
+def probe_kill(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
+    """Explains a running server that a probe killed, and quotes the probe's last failure."""
+    host = violation.servers[0]
+    ops = [op for op in group.record.timeline.kubelet if op.value.host == host]
+    cited = [op for op in ops if op.index in violation.ops]
+    kill = next(op for op in cited if op.value.event != "probe-failed")
+    probe = kill.value.probe
+    lines = [
+        _line(op, f"{host} fails its {probe.name} probe: {in_quotes(op.value.message)}") for op in cited if op != kill
+    ]
+    killing = _line(kill, f"the kubelet kills {host} for failing its {probe.describe()}")
+    lines.append(killing._replace(inferred=kill.value.event != "killing"))
+    lines += [_line(op, op.value.describe()) for op in ops if op.value.event == "started" and op.time > kill.time][:1]
+    since = kill.time - round((probe.threshold * probe.period_s + kill.value.grace_s) * 1e9)
+    why = f"{host}'s server was running, but failed its {probe.name} probe, so the kubelet killed it"
+    return Diagnosis(why, lines, (max(0, since), kill.time), scope=Scope([host], since, kill.time))
+
+
+def with_pod_events(cause: Diagnosis, group: Group, violation: ViolationRecord) -> Diagnosis:
+    """Adds the kills by probes during a finding to its diagnosis, and the pods that had come back without data."""
+    ops = [op for op in group.record.timeline.kubelet if op.time <= max(violation.time, cause.moment[1])]
+    if not ops or violation.code == "probe-kill":
+        return cause
+    since = cause.scope.since if cause.scope else cause.moment[0]
+    kills = [_line(op, op.value.describe()) for op in ops if op.value.event == "killing" and op.time >= since]
+    emptied = {op.value.host: op for op in ops if _is_emptied(op) and _may_explain(op, violation)}
+    if not emptied:
+        return cause._replace(lines=[*cause.lines, *kills])
+    lines = [_line(op, f"{host} gets a new pod, {_describe_volumes(op)}") for host, op in emptied.items()]
+    why = (
+        f"{cause.why}. Earlier, {join_names(sorted(emptied))} had come back in a new pod without a persistent volume, "
+        "and so without any data. Keep the data on a PersistentVolumeClaim"
+    )
+    return cause._replace(why=why, lines=[*lines[-2:], *cause.lines, *kills])
+
+
+def _is_emptied(op: Op) -> bool:
+    """Returns True if the op is about a new pod, none of whose volumes has outlived the old pod."""
+    return op.value.event == "replaced" and _TEMPORARY_VOLUMES.issuperset(op.value.volumes.values())
+
+
+def _may_explain(op: Op, violation: ViolationRecord) -> bool:
+    """Returns True if the loss of this pod's data can lead to a finding of this type."""
+    if violation.code in _OF_ONE_SERVER:
+        return op.value.host in violation.servers
+    kind = catalog.violation_types().get(violation.code)
+    is_data_loss = violation.code == "application-write-lost-by-cluster" or bool(kind and kind.data_fault_rule)
+    return is_data_loss and not catalog.is_liveness(violation.guarantee)
+
+
+def _describe_volumes(op: Op) -> str:
+    """Returns a phrase such as "with nothing in /data (emptyDir)"."""
+    mounts = [f"{path} ({volume_type})" for path, volume_type in op.value.volumes.items()]
+    return f"with nothing in {join_names(mounts)}" if mounts else "which has no volume for its data"
+
+
+def _line(op: Op, text: str) -> ExplanationLine:
+    """Returns a line of an explanation for a `kubelet` op."""
+    return ExplanationLine(op.time, text, op.index, op.value.host)

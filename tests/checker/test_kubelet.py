@@ -1,0 +1,181 @@
+"""On Kubernetes, the kubelet's delays and kills are not the server's fault, but they never hide a crash."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.certain_failures import certain_failures
+from onethrone.checker.verdict import Verdict
+from onethrone.checker.watch import ConvergenceWatch
+from onethrone.harness.report.explanation import explanation_of
+from tests.checker.history_builder import HistoryBuilder, good, partition
+
+LIVENESS = {"name": "liveness", "action": "GET :2379/health", "period_s": 2}
+PANIC = ["panic: tocommit(9) is out of range"]
+
+
+def cluster() -> HistoryBuilder:
+    """Returns a history in which n2 leads, and which goes on from 8 s."""
+    builder = good(kubernetes=True)
+    builder.entries = [entry for entry in builder.entries if entry[0] < 8]
+    return builder
+
+
+def kubelet(builder: HistoryBuilder, event: str, at: float, host: str = "n1", **fields: Any) -> None:
+    builder.add("controller", "info", "kubelet", {"host": host, "event": event, **fields}, at=at)
+
+
+def stops(builder: HistoryBuilder, at: float, asked: str | None = None, host: str = "n1") -> None:
+    builder.add(host, "info", "stopped", {"asked": asked, "pid": at}, at=at)
+    kubelet(builder, "stopped", at, host, exit={"asked": asked})
+
+
+def exited(builder: HistoryBuilder, at: float, code: int, lines: list[str] | None = None, **fields: Any) -> None:
+    kubelet(builder, "exited", at, exit={"how": "exit", "code": code, "last_lines": lines or []}, **fields)
+
+
+def returns(builder: HistoryBuilder, at: float, host: str = "n1", epoch: int = 2) -> None:
+    kubelet(builder, "started", at, host)
+    builder.started(host, at + 0.1)
+    builder.follow(host, "n2", epoch, at + 0.5)
+
+
+def killed(until: float = 12) -> HistoryBuilder:
+    builder = cluster()
+    builder.fault("f3", "kill", [{"down": ["n1"]}], 10, until, hosts=["n1"])
+    stops(builder, 10.01, "kill")
+    return builder
+
+
+def checked(builder: HistoryBuilder, folder: Path) -> Verdict:
+    builder.phase("end", at=200)
+    for host in builder.hosts:
+        builder.read_all(host, [[1, 5]], at=200.1)
+    builder.end(at=201)
+    return builder.check(folder)
+
+
+def codes(verdict: Verdict) -> set[str]:
+    return {finding.code for finding in verdict.findings} | {reason.code for reason in verdict.inconclusive}
+
+
+@pytest.mark.parametrize("has_kubelet_ops", [True, False])
+def test_the_back_off_of_a_majority_is_not_an_outage(tmp_path: Path, has_kubelet_ops: bool) -> None:
+    builder = killed()
+    builder.fault("f4", "kill", [{"down": ["n3"]}], 10, 12, hosts=["n3"])
+    stops(builder, 10.01, "kill", "n3")
+    builder.state("n2", at=10.3)
+    builder.lead("n2", 3, at=90.3)
+    for host in ("n1", "n3"):
+        returns(builder, 90, host, epoch=3)
+    builder.entries = [entry for entry in builder.entries if has_kubelet_ops or entry[2].f != "kubelet"]
+    assert checked(builder, tmp_path).outcome == ("passed" if has_kubelet_ops else "inconclusive")
+
+
+@pytest.mark.parametrize(
+    ("signal", "code", "fields", "expected"),
+    [
+        (None, 1, {}, {"crash"}),
+        (None, 0, {}, {"crash"}),
+        (None, None, {}, {"crashed"}),
+        (None, 137, {"reason": "OOMKilled", "probe": LIVENESS, "failures": 3}, {"killed"}),
+        ("killing", 1, {}, {"probe-kill"}),
+        (None, 0, {"probe": LIVENESS, "failures": 3}, {"probe-kill"}),
+        (None, 0, {"probe": LIVENESS}, {"maybe-probe"}),
+        (None, 1, {"probe": LIVENESS, "failures": 3}, {"maybe-probe"}),
+        (None, 139, {"probe": LIVENESS, "failures": 3}, {"crash"}),
+        ("deleted", 0, {"terminating": True}, set()),
+        ("deleted", 1, {}, {"crash"}),  # an operator deleted the pod because it had crashed
+    ],
+)
+def test_an_exit_during_a_partition(
+    tmp_path: Path, signal: str | None, code: int | None, fields: dict[str, Any], expected: set[str]
+) -> None:
+    builder = cluster()
+    builder.fault("f3", "partition", partition("n1", "n2 n3"), 10, 30, hosts=["n1"])
+    if signal:
+        kubelet(builder, signal, 18, probe=LIVENESS if signal == "killing" else None)
+    stops(builder, 20)
+    if code is not None:
+        exited(builder, 20, code, **fields)
+    returns(builder, 40)
+    verdict = checked(builder, tmp_path)
+    assert codes(verdict) == expected
+    if expected == {"probe-kill"}:
+        assert verdict.outcome == "warnings"
+        assert "liveness probe (GET :2379/health" in str(explanation_of(builder.ops, verdict))
+
+
+def test_a_probe_that_kills_a_paused_server_is_only_named(tmp_path: Path) -> None:
+    builder = cluster()
+    builder.fault("f3", "pause", [{"paused": ["n1"]}], 10, 30, hosts=["n1"])
+    kubelet(builder, "killing", 18, probe=LIVENESS)
+    stops(builder, 31)
+    exited(builder, 31, 0)
+    returns(builder, 33)
+    verdict = checked(builder, tmp_path)
+    assert verdict.outcome == "passed"
+    assert "failureThreshold 3) killed n1 while it was paused" in verdict.summary
+
+
+def test_a_probe_that_kills_after_all_faults_never_passes(tmp_path: Path) -> None:
+    builder = cluster()
+    kubelet(builder, "killing", 50, probe=LIVENESS)
+    stops(builder, 51)
+    returns(builder, 53)
+    assert codes(checked(builder, tmp_path)) == {"probe-kill", "probe-loop"}
+
+
+@pytest.mark.parametrize(
+    ("exits_at", "comes_back", "expected"),
+    [
+        ([14, 25], True, set()),
+        ([], False, {"pod-down", "no-recovery"}),
+        ([14, 25], False, {"pod-down", "no-recovery", "crashed"}),
+        ([14, 25, 45, 85], False, {"pod-down", "no-recovery", "cannot-start"}),
+    ],
+)
+def test_failed_starts(tmp_path: Path, exits_at: list[int], comes_back: bool, expected: set[str]) -> None:
+    builder = killed()
+    for at in exits_at:
+        exited(builder, at, 1, ["no such host"])
+    if comes_back:
+        returns(builder, 45)
+    assert codes(checked(builder, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("held_until", "expected"), [(70, set()), (12, {"killed"})])
+def test_a_renewed_hold_is_ours(tmp_path: Path, held_until: float, expected: set[str]) -> None:
+    builder = killed(held_until)
+    exited(builder, 55, 137)
+    returns(builder, 80)
+    assert codes(checked(builder, tmp_path)) == expected
+
+
+@pytest.mark.parametrize("volume_type", ["emptyDir", "persistentVolumeClaim"])
+def test_a_panic_that_the_injector_never_saw_fails(tmp_path: Path, volume_type: str) -> None:
+    builder = killed()
+    kubelet(builder, "replaced", 11, volumes={"/data": volume_type})
+    exited(builder, 14, 2, PANIC)
+    assert not certain_failures(builder.ops, 15 * 10**9)
+    assert certain_failures(builder.ops, 30 * 10**9)
+    verdict = checked(builder, tmp_path)
+    explanation = str(explanation_of(builder.ops, verdict))
+    assert "n1 exited with status 2" in explanation
+    assert PANIC[0] in explanation
+    assert ("without a persistent volume" in explanation) == (volume_type == "emptyDir")
+
+
+@pytest.mark.parametrize(
+    ("exits_at", "now_s", "is_waiting"),
+    [([], 300, True), ([], 400, False), ([14, 25], 90, True), ([14, 85], 90, False)],
+)
+def test_the_wait_for_the_kubelet_has_a_limit(exits_at: list[int], now_s: int, is_waiting: bool) -> None:
+    builder, watch = killed(), ConvergenceWatch(detect_s=0.2)
+    for at in exits_at:
+        exited(builder, at, 1)
+    watch.feed(builder.ops)
+    assert (not watch.outcome(now_s * 10**9)) == is_waiting
