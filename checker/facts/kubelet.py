@@ -15,6 +15,7 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
+from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.fact import EFFECTS, Extent, Fact, Rows, Uncertainty, View
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
@@ -194,7 +195,8 @@ def _is_awaited(table: Table, host: str, now_ns: int) -> bool:
     if len(ends) > 1 and all(end.value.exit.is_abort for end in ends[-2:]):
         return False  # the run has failed already
     recent = [end for end in ends if end.time > step_at]
-    if recent and table.faults_at(now):
+    is_needed = table.phases.at(now) == "majority" and conditions(table.written, "may").at(now).majority is None
+    if recent and table.faults_at(now) and not is_needed:
         return False  # the fault may be why it exits, and each further try would double the back-off
     last = runs[-1].end or runs[-1].signal
     since = max([last.time if last else 0, *(until for _, until in held(table, host, "may"))])

@@ -5,17 +5,20 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from onethrone.checker.schema import RunOp
+from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.kubernetes import pods
 from onethrone.harness.kubernetes.active_faults import ActiveFaults
 from onethrone.harness.kubernetes.kubectl import KubectlFailed, Object
+from onethrone.harness.kubernetes.kubelet import KubeletLog, Moment
 from onethrone.harness.kubernetes.leader_watch import LeaderWatch
 from onethrone.harness.kubernetes.replacements import Replacements
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs.attach import AttachedDeployment
+from onethrone.harness.runs.attach import LOG_STREAMER, POLLER, AttachedDeployment
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.attached import AttachedSystem
 
@@ -48,18 +51,35 @@ class PodDeployment(AttachedDeployment):
         self._pod_listeners: list[Callable[[str, Object], None]] = []
         """Each is called with a host and one of its pods, whenever that pod changes."""
         self._watchers = contextlib.ExitStack()
+        self._kubelet_logs: dict[str, KubeletLog] = {}
 
     def start_servers(self, deadline_s: float) -> None:
         """Attaches to the pods, starts our own services except for applications, and starts to watch Kubernetes."""
         self.installation.unstarted.update(set(self._cluster.services).difference(self._attached_hosts))
+        self._open_kubelet_logs()
         super().start_servers(deadline_s)
         self._start(sorted(self.installation.unstarted.difference(self.application_hosts)), deadline_s)
         self._observe(self._watchers)
+
+    def _open_kubelet_logs(self) -> None:
+        """Prepares to record the `kubelet` ops of each pod under test. Raises KubectlFailed."""
+        kubectl = self._pods.kubectl
+        for pod in kubectl.get("pods")["items"]:
+            host = self._pods.host_of(pod["metadata"]["uid"])
+            if host in self._attached_hosts:
+                container, fail = self._pods.current[host].container, partial(self.intake.fail, host)
+                self._kubelet_logs[host] = KubeletLog(host, pod, container, kubectl, self._monitor, fail)
+        self._pod_listeners.append(lambda host, pod: self._kubelet_logs[host].on_pod(pod))
 
     def _observe(self, stack: contextlib.ExitStack) -> None:
         """Starts everything that watches Kubernetes. It all ends when `stack` is closed."""
         stack.enter_context(self._pods.kubectl.watching("pods", self._on_pod_change, self._fail))
         stack.enter_context(self._replacements)
+        for host in self._kubelet_logs:
+            self._read_node_clock(host, self._injectors[host].clock.first or 0)
+        stack.enter_context(self._pods.kubectl.watching("events", self._on_kubernetes_event, self._fail))
+        for log in self._kubelet_logs.values():
+            stack.callback(log.close)  # before the watches end, because it waits for them
         if self._plan.kubernetes.marks_leader:
             detect_s = self._attached.profile().timing.detect_s
             watch = LeaderWatch(self._plan, self._pods, detect_s, self._monitor, self.intake)
@@ -74,6 +94,23 @@ class PodDeployment(AttachedDeployment):
                 listener(host, pod)
         elif host is not None and not pods.is_live(pod):
             self.intake.fail(host, "something deleted the pod that Onethrone had created for this host")
+
+    def _on_kubernetes_event(self, change: str, event: Object) -> None:
+        """Handles an Event about any object in the namespace under test."""
+        host = self._pods.host_of(event["involvedObject"].get("uid", ""))
+        if host in self._kubelet_logs:
+            self._kubelet_logs[host].on_event(event)
+
+    def _read_node_clock(self, host: str, host_ns: int) -> Moment:
+        """Converts a time on a host's monotonic clock, and tells the host's `KubeletLog` how to read its wall clock."""
+        injector = self._injectors[host]
+        try:
+            moment = Moment(*injector.clock.to_controller_time(host_ns))
+        except TimeUnknown:
+            return Moment(time.monotonic_ns())
+        if (wall_ns := injector.wall_clock.at(host_ns)) is not None:
+            self._kubelet_logs[host].wall_offset_ns = wall_ns - moment.ns
+        return moment
 
     def _fail(self, problem: str) -> None:
         """Makes the run incomplete, because of a problem that does not belong to any host."""
@@ -103,6 +140,13 @@ class PodDeployment(AttachedDeployment):
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles the injector events that are specific to pods, and passes the others on."""
+        log = self._kubelet_logs.get(host)
+        if log and event["event"] == "container-started":
+            log.on_start(self._read_node_clock(host, event["host_time"]))
+        elif log and event["event"] == "stopped" and event.get("server") not in (LOG_STREAMER, POLLER):
+            log.on_stop(self._read_node_clock(host, event["host_time"]), event["asked"])
+            if host not in self.intake.sids:
+                return  # otherwise the coordinator would count as a service that has exited for good
         if event["event"] == "sandbox-changed":
             self.intake.fail(host, "the kubelet gave the pod a new network, in which network faults have no effect")
         elif event["event"] == "line-failed" and host in self._active_faults.vacant:
