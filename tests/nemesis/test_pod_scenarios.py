@@ -8,8 +8,11 @@ import pytest
 
 from onethrone.harness.kubernetes import traits
 from onethrone.harness.plan.kubernetes import KubernetesPlan
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.nemesis import generator
-from onethrone.nemesis.faults import FAULT_TYPES, resolve
+from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, resolve
 from onethrone.nemesis.pod_faults import DELETE_POD, KILLS_MAX, UNSUPPORTED_ON_PODS, PodTraits
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.script import SUPPORTING, ApplicationRoute, Context, Primary
@@ -122,3 +125,21 @@ def test_data_is_kept_only_if_every_server_mounts_a_claim() -> None:
 def test_external_coordinators_rule_out_degraded_links(coordinator: str, is_external: bool) -> None:
     pods = traits.traits_of(KubernetesPlan(namespace="mine", coordinators=(coordinator,)))
     assert ("loss" in pods.unsupported) == is_external
+
+
+@pytest.mark.parametrize(
+    ("kubernetes", "faults", "deletes"),
+    [
+        (KubernetesPlan(), (), False),
+        (KubernetesPlan(members="app=etcd"), (), True),
+        (KubernetesPlan(namespace="mine"), (), False),
+        (KubernetesPlan(namespace="mine"), (DELETE_POD,), True),
+    ],
+)
+def test_pods_without_a_claim_are_deleted_only_in_a_fresh_namespace_or_on_request(
+    kubernetes: KubernetesPlan, faults: tuple[str, ...], deletes: bool
+) -> None:
+    plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers), kubernetes=kubernetes)
+    plan = plan.with_key("nemesis.faults", faults)
+    schedule, _ = run_schedule.generate(plan, system_of(plan), set(BACKENDS))
+    assert any(fault.type == DELETE_POD for fault in schedule.faults) == deletes
