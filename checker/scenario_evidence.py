@@ -427,11 +427,11 @@ def _changed_address(occurrence: Occurrence) -> bool:
 
 
 def _replacements(occurrence: Occurrence) -> dict[str, int]:
-    """Maps each member whose pod was deleted to the time, in ns, at which its server started in the new pod."""
+    """Maps each member that a scenario took down, by deleting its pod, to when its server started again, in ns."""
     starts: dict[str, int] = {}
     for op in occurrence.during(occurrence.table.ops("started")):
         for absence in occurrence.absences:
-            if absence.fault.f == "delete-pod" and absence.host == op.process and absence.since < op.time:
+            if absence.how == "down" and absence.host == op.process and absence.since < op.time:
                 starts.setdefault(absence.host, op.time)
     return starts
 

@@ -220,7 +220,7 @@ class Scenario(NamedTuple):
         A scenario that tests a setting is only for clusters that have that setting, and one that tests clients is only
         for runs with an application.
         """
-        if self.among == Among.PODS:
+        if Among.PODS in self.among:
             return context.pods is not None
         if self.tests_clients:
             return context.application is not None

@@ -336,7 +336,7 @@ def try_row(row: Row, deployment: str, cluster: onethrone.Cluster, observer: Obs
 
 
 def test_every_fault_type_has_a_row() -> None:
-    assert {row.type for rows in ROWS.values() for row in rows} == set(FAULT_TYPES)
+    assert {row.type for rows in ROWS.values() for row in rows} == FAULT_TYPES.keys() - {"delete-pod"}  # needs pods
 
 
 def case(deployment: str, groups: str, *marks: pytest.MarkDecorator) -> Any:

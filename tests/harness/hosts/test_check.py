@@ -69,7 +69,7 @@ def test_an_capability_agrees_with_what_the_kernel_does(lab: Lab, reports: dict[
 
 
 def test_every_need_of_a_fault_is_looked_at(reports: dict[str, HostReport]) -> None:
-    of_the_system_and_the_plan = {"step-down", "releases", "data-dir", "data-copy", "host-clock"}
+    of_the_system_and_the_plan = {"step-down", "releases", "data-dir", "data-copy", "host-clock", "pod"}
     needs = {
         backend.name
         for fault_type in FAULT_TYPES.values()

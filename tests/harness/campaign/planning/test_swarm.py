@@ -20,10 +20,12 @@ from onethrone.harness.campaign.planning.job_plan import LONG_S, plan_of, possib
 from onethrone.harness.campaign.planning.plan import from_document, run_lengths_s
 from onethrone.harness.campaign.planning.swarm import SCENARIOS_PER_RUN, Swarm
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.nemesis.scenarios import SCENARIOS, Among
 from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, make_job
 
-OF_THE_CLUSTER = [name for name, scenario in SCENARIOS.items() if not scenario.tests_clients]
+OF_THE_CLUSTER = [
+    name for name, scenario in SCENARIOS.items() if not scenario.tests_clients and scenario.among != Among.PODS
+]
 
 
 def session(folder: Path, **keys: Any) -> closing[CampaignState]:

@@ -61,7 +61,7 @@ RUNS = {
     **APART,
 }
 """Some kinds cannot be in one run."""
-REFUSED = ("host-clock",)
+REFUSED = ("host-clock", "delete-pod")
 """A lab has no means for these, with or without containers."""
 OF_THE_NETWORK = ("dns", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store", "lose-replies", "load")
 MEMBERSHIP_CHANGES = ("add-member", "remove-member", "replace-member")
