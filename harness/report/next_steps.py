@@ -231,6 +231,8 @@ def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
 
 def _has_releases(verdict: Verdict, timeline: Timeline) -> bool:
     """Returns True if Onethrone can run other releases of the tested system or library."""
+    if timeline.run and timeline.run.kubernetes:  # the user's images decide
+        return False
     return _is_library(timeline) or (bool(timeline.version) and registry.has_releases(verdict.run.get("system", "")))
 
 

@@ -422,7 +422,7 @@ class _Run:
         if (table := self.plan.kubernetes).enabled:
             if not (table.namespace or self.keep):  # the run's namespace is gone too
                 return None
-            return f"STILL BROKEN: {problems}. Delete these pods with `kubectl delete pod`, so that they are replaced."
+            return f"STILL BROKEN: {problems}. Replace these pods with `kubectl delete pod`, one at a time."
         heal = ["onethrone", "heal", "--hosts", ",".join(self.host_names)]
         if spec.ssh_config:
             heal += ["-F", str(spec.ssh_config)]
