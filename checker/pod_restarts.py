@@ -104,6 +104,7 @@ def describe(table: Table) -> list[str]:
     if deleted := sorted({run.host for run in ended if kubelet.ended_by(table, run) == "deletion"}):
         clauses.append(f"something other than Onethrone deleted or evicted {join_with_and(deleted)}")
     for host in table.run.services:  # `no-crash` covers only the members
-        if own := [run for run in ended if run.host == host and kubelet.ended_by(table, run) == "itself"]:
+        own = [run for run in ended if run.host == host and kubelet.ended_by(table, run) == "itself"]
+        if own:
             clauses.append(f"{host} exited by itself {plural(len(own), 'time')}")
     return clauses

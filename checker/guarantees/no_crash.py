@@ -198,10 +198,8 @@ def _cause_in_pod(table: Table, container: kubelet.Container, previous_at: int) 
         return "kubernetes"
     if container.end and container.end.value.reason == "OOMKilled":
         return "oom"
-    if table.when("program", "paused", of=container.host).may.touches(op.earliest, op.latest) and any(
-        fault.f == "kill" and fault.value.process for fault in table.faults_at(op.time)
-    ):
-        return "explained"  # a container ends with its main program
+    if any(fault.value.process and container.host in fault.value.hosts for fault in table.faults_at(op.latest)):
+        return "explained"  # a container ends if the program that the fault has hit is its main one
     started_at = max(previous_at, container.since - kubelet.NOTICE_NS)
     is_rejoining = previous_at > -FOREVER and op.time <= _rejoined_at(table, container.host, started_at)
     cause = _cause(table, op, previous_at, is_rejoining)
