@@ -19,7 +19,6 @@ import re
 from typing import Final, NamedTuple
 
 from onethrone.checker import application as rules
-from onethrone.checker import marked_leaders
 from onethrone.checker.application import TestedApplication
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.intervals import Intervals
@@ -50,8 +49,6 @@ def blame(table: Table, application: TestedApplication, wait: DutyWait) -> Respo
     to the application, to its proxy or coordinators, or to nobody if the history does not tell.
     """
     name, used, automatic = application.via, rules.proxies(table, application), rules.automatic_client(table)
-    if stale := marked_leaders.describe_stale_labels(table, wait.overdue_at):
-        return Responsibility(f"More than one pod was labeled as the {table.run.words.leader}: {stale}")
     if table.run.applications[name].behind_service:
         return Responsibility(f"The history does not show whether the cause is in {name} or in a Service that it uses")
     if automatic and rules.route(table, automatic) <= rules.route(table, application):
@@ -85,8 +82,6 @@ def advice(table: Table, outage: Outage, wait: DutyWait, error: str) -> str:
         f"An old {leader} that is read-only keeps its connections open. "
         f"Close all pooled connections after a read-only error, and look the {leader} up again"
     )
-    if marked_leaders.describe_stale_labels(table, until):
-        return marked_leaders.STALE_LABEL_ADVICE
     if any(entry.behind_service for entry in table.run.applications.values()):
         read_only = f"Check that the Service for writes selects only the current {leader}. {read_only}"
     if _READ_ONLY.search(error):

@@ -138,6 +138,8 @@ def _add_missed_deadline(
     error, _ = outages.commonest_error(answered)
     recovered_at = cluster_share.cluster_recovered_at(table, outage.since, until)
     blame = application_causes.blame(table, application, wait)
+    if stale := marked_leaders.describe_stale_labels(table, wait.overdue_at):
+        blame = application_causes.Responsibility(stale)
     symptom = f"{name} was down for {_format(until - outage.since)}"
     numbers = {"waited_s": seconds(wait.counted.length_ns), "deadline_s": seconds(wait.deadline_ns)}
     if (failed_share := cluster_share.failed_share(outage, recovered_at, until)) < 1:
@@ -155,13 +157,13 @@ def _add_missed_deadline(
     finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
     if outage.is_over:
         finding.numbers["recovered_s"] = seconds(until - outage.since)
-    if marked_leaders.describe_stale_labels(table, wait.overdue_at):
-        finding.numbers["stale_label"] = 1
     if blame.is_application:
         finding.numbers["application_responsible"] = 1
     finding.advice = application_causes.advice(table, outage, wait, error)
     if blame.suspect:
         finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
+    elif stale:
+        finding.advice, finding.numbers["stale_label"] = marked_leaders.STALE_LABEL_ADVICE, 1
     findings.append(finding, (), uncertainty)
 
 

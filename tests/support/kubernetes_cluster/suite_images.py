@@ -29,3 +29,10 @@ def planted_bugs() -> images.Image:
     build = libraries.BUILDS / "etcd-raft"
     libraries.build(libraries.HERE / "etcd-raft", build)
     return images.busybox().derive("kv", {"/usr/local/bin/kv": (build / "kv").read_bytes()})
+
+
+def scheduler(cluster: Cluster) -> images.Image:
+    """Returns an image with the cluster's own kube-scheduler, as a real program that holds a Lease."""
+    program = cluster.folder / "usr/bin/kube-scheduler"
+    link = images.symlink("usr/local/bin/kube-scheduler", str(program))
+    return images.with_programs("scheduler", program).derive("scheduler", [link])
