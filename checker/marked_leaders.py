@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from onethrone.checker.facts import replicas
-from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason
@@ -27,6 +27,13 @@ def count_failovers(table: Table) -> int:
         if time < table.shutdown_at and any(old in (fact.host, fact.peer) for fact in effects):
             count += 1
     return count
+
+
+def may_exit(table: Table) -> Intervals:
+    """Returns when a server of an unknown system may exit on purpose, as most programs do when they lose a Lease."""
+    if not (table.run.replication and table.run.replication.marker):
+        return NEVER
+    return Intervals((fault.since, min(FOREVER, fault.until + table.run.convergence_ns)) for fault in table.faults)
 
 
 def reasons(table: Table) -> Iterator[Reason]:

@@ -12,7 +12,7 @@ The first of these rules that applies to an exit decides:
     setup failed, an exit that a restart policy handles is not checked either.
 2.  It is explained during a fault of the server's data or own DNS name, and while its disk is `broken`.
 3.  It is by design if the system declares it so, and a fault that permits it ended at most `boot_s` ago or the run is
-    shutting down.
+    shutting down. A system that is only known by a label or a Lease may exit during any fault, and soon after it.
 4.  A server that may not be a member is free to exit.
 5.  A SIGKILL that we did not send makes the run inconclusive.
 6.  It is explained until the server has rejoined after a fault of its data, DNS name or disk, or after a power cut that
@@ -39,7 +39,7 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise, takewhile
 from typing import Any, Final, Literal, NamedTuple
 
-from onethrone.checker import pod_restarts, reported_errors
+from onethrone.checker import marked_leaders, pod_restarts, reported_errors
 from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.facts import dns, kubelet, members
 from onethrone.checker.facts.fact import Fact
@@ -294,7 +294,8 @@ def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
     host = str(op.process)
     if _attempted(table, host, "broken", "data", "name").touches(op.earliest, op.latest):
         return "explained"
-    if any(_permitted(table, fault_type).touches(op.earliest, op.latest) for fault_type in op.value.permitted_by):
+    permitted = [_permitted(table, fault_type) for fault_type in op.value.permitted_by]
+    if union([*permitted, marked_leaders.may_exit(table)]).touches(op.earliest, op.latest):
         return "by_design"
     if _may_be_outsider(table, op):
         return "non_members"

@@ -68,3 +68,15 @@ def test_a_stale_label_is_reported_as_that_and_not_as_two_leaders(tmp_path: Path
     verdict = builder.finish().check(tmp_path)
     assert findings(verdict) == [("not-following", "failure")]
     assert "n1 kept the leader's label" in verdict.summary
+
+
+@pytest.mark.parametrize(("exit_at", "expected"), [(21, []), (40, [("crash", "failure")])])
+def test_a_server_may_exit_only_soon_after_a_fault(tmp_path: Path, exit_at: int, expected: Any) -> None:
+    builder = labeled()
+    builder.hit([{"paused": ["n1"]}], 10, 20)
+    builder.idles("n1", 14)
+    builder.promote("n2", 14, "n1", "n3")
+    builder.add("n1", "info", "stopped", {"how": "exit", "code": 1, "pid": 7}, at=exit_at)
+    builder.started("n1", exit_at + 1)
+    builder.streams("n1", "n2", exit_at + 2)
+    assert findings(builder.finish().check(tmp_path)) == expected
