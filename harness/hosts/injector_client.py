@@ -461,7 +461,8 @@ class Injector:
                 LOG.warning("%s: nothing was received for %.1f s", self.host, silent_ns / 1e9)
                 line = None
             except HostError as error:
-                LOG.warning("%s", error)
+                if not self.offline:
+                    LOG.warning("%s", error)
                 line = None
             if line is None and not self._reconnect(process):
                 return

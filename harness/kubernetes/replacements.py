@@ -131,14 +131,16 @@ class Replacements:
         injector.offline = True
         with self._cluster.remotes[host].suspended():
             addresses = self._hosts.move(host, pod)
+            self._update_addresses(host, addresses)
         self._injectors.restart(host, {})
-        self._update_addresses(host, addresses)
+        occupied = {host, *self._injectors.keys() - self._faults.vacant}
+        self._injectors.expect_all({name: {"do": "follow", "book": self._book} for name in occupied}, STEP_DEADLINE_S)
         self._attach(host)
         self._faults.occupy(host)
         LOG.info("%s: the new pod has the address %s", host, addresses[0])
 
     def _update_addresses(self, host: str, addresses: list[str]) -> None:
-        """Makes the network faults on all hosts, and our clients, use a host's new addresses."""
+        """Records a host's new addresses, for network faults, our clients and the log parsers."""
         homes, book = self._cluster.addresses[host], self._cluster.book
         # Kubernetes may hand out the address of a vacant host, whose faults must not hit the new owner.
         for number, home in enumerate(address for own in self._cluster.addresses.values() for address in own):
@@ -148,5 +150,3 @@ class Replacements:
             self._book[next(home for home in homes if (":" in home) == (":" in address))] = address
             book.owners[address] = host
         book.moved[host] = tuple(self._book.get(home, home) for home in homes)
-        reachable = {*self._injectors} - self._faults.vacant | {host}
-        self._injectors.expect_all({name: {"do": "follow", "book": self._book} for name in reachable}, STEP_DEADLINE_S)

@@ -95,7 +95,8 @@ def _stop_servers(context: RunContext, deadline: float) -> None:
 
 def _recheck_network(context: RunContext) -> None:
     """Tests the connections between the hosts, logs any problems, and saves them in `context.host_problems`."""
-    context.progress.log("rechecking the network between the hosts")
+    if not context.cluster.pods:
+        context.progress.log("rechecking the network between the hosts")
     context.host_problems = find_network_problems(context.cluster, context.system)
     for problem in context.host_problems.values():
         context.progress.log(problem)
