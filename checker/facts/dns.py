@@ -12,6 +12,7 @@ after                            the allowance is
 `slow`                           the delay; as for `timeout` if one of the two tries may have given up
 `stale`                          `cache_s`
 a move, from the host's return   `cache_s`, even if the name followed at once or nobody looked it up
+the start of a replacement pod   `cache_s`, which includes the cache of the cluster's DNS
 ===============================  =======================================================================
 
 The rules:
@@ -98,7 +99,11 @@ class DnsFaultTime(NamedTuple):
 @derived
 def fault_times(table: Table) -> list[DnsFaultTime]:
     """Returns all periods in which DNS answers were wrong, whether in the resolver or only in caches."""
-    return [one for fault in table.faults for one in (*_answers(fault, table.run), *_caches(fault, table.run))]
+    return [
+        one
+        for fault in table.faults
+        for one in (*_answers(fault, table.run), *_caches(fault, table.run), *_pod_caches(fault, table))
+    ]
 
 
 def _answers(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
@@ -126,6 +131,23 @@ def _caches(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
     for back in [op.time for op in fault.ops if op.type == "ok" and op.value.step != "start"][:1]:
         over = back + round(run.lookup_times.cache_s * 1e9)
         yield DnsFaultTime(fault, asks, moves[-1].lookups, back, back, over, is_cached=True)
+
+
+def _pod_caches(fault: RecordedFault, table: Table) -> Iterator[DnsFaultTime]:
+    """Yields the periods in which caches may still hold the address of a pod that the fault deleted.
+
+    The time counts from the start of the replacement, because the kubelet does not publish its address any earlier.
+    """
+    if fault.f != "delete-pod":
+        return
+    starts = [op for op in table.ops("kubelet") if op.value.event == "started"]
+    for fact, extent in fault.effects.items():
+        ends = [until for _, until in extent.sure if until < FOREVER]
+        if fact.kind == "down" and ends:
+            back = next((op.time for op in starts if op.value.host == fact.host and op.time >= ends[-1]), ends[-1])
+            asks = {asker: [fact.host] for asker in table.run.ensemble if asker != fact.host}
+            over = back + round(table.run.lookup_times.cache_s * 1e9)
+            yield DnsFaultTime(fault, asks, None, back, back, over, is_cached=True)
 
 
 @derived

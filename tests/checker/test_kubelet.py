@@ -179,3 +179,20 @@ def test_the_wait_for_the_kubelet_has_a_limit(exits_at: list[int], now_s: int, i
         exited(builder, at, 1)
     watch.feed(builder.ops)
     assert (not watch.outcome(now_s * 10**9)) == is_waiting
+
+
+@pytest.mark.parametrize(
+    ("fault_type", "follows_at", "is_valid"),
+    [("delete-pod", 79, True), ("delete-pod", 120, False), ("kill", 79, False)],
+)
+def test_peers_may_cache_the_address_of_a_deleted_pod(
+    tmp_path: Path, fault_type: str, follows_at: float, is_valid: bool
+) -> None:
+    builder = cluster()
+    builder.fault("f3", fault_type, [{"down": ["n1"]}], 10, 12, hosts=["n1"])
+    stops(builder, 10.01, "kill")
+    kubelet(builder, "started", 50)
+    builder.started("n1", 50.1)
+    builder.state("n1", at=50.2)
+    builder.follow("n1", "n2", 2, follows_at)
+    assert checked(builder, tmp_path).valid is is_valid
