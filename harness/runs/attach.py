@@ -23,7 +23,7 @@ import msgspec
 from onethrone.checker.schema import RunOp
 from onethrone.harness import ConnectionRefused, HostError, UnusableHosts, UsageError, masking
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.kubernetes import coordinators, leader_watch, traits
+from onethrone.harness.kubernetes import coordinators, traits
 from onethrone.harness.kubernetes.pods import dns_names, select
 from onethrone.harness.plan.application_hosts import with_applications
 from onethrone.harness.plan.attach import AttachPlan
@@ -33,6 +33,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import find_server_on_host, programs, script_on_host
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.servers import leader_watch
 from onethrone.harness.systems import oldest_releases, registry, running_releases
 from onethrone.harness.systems.attached import WHERE, AttachedSystem, RunningServer, Script, SupportsAttach
 from onethrone.harness.systems.compose import knowledge

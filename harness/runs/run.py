@@ -52,7 +52,6 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.incidents.analysis import summary_file
-from onethrone.harness.kubernetes.deployment import PodDeployment
 from onethrone.harness.plan import generated_schedule, latency, run_length
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
@@ -75,6 +74,7 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.error_text import describe_error, first_line
+from onethrone.harness.runs.in_pods.deployment import PodDeployment
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.failed_start import NoFirstLeader
 from onethrone.harness.runs.phases.faults import LiveHandler

@@ -1,6 +1,6 @@
 """The system under test if all that we know is which pod has the leader's label, or holds a Lease.
 
-It has no clients and parses no log. `harness.kubernetes.leader_watch` reports the members' states instead, and
+It has no clients and parses no log. `harness.runs.servers.leader_watch` reports the members' states instead, and
 `checker.facts.conditions.MarkedConditions` says when such a cluster has to fail over.
 """
 

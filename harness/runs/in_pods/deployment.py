@@ -11,15 +11,15 @@ from typing import Any
 from onethrone.checker.schema import RunOp
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.kubernetes import pods
-from onethrone.harness.kubernetes.active_faults import ActiveFaults
 from onethrone.harness.kubernetes.kubectl import KubectlFailed, Object
 from onethrone.harness.kubernetes.kubelet import KubeletLog, Moment
-from onethrone.harness.kubernetes.leader_watch import LeaderWatch
-from onethrone.harness.kubernetes.replacements import Replacements
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.attach import LOG_STREAMER, POLLER, AttachedDeployment
 from onethrone.harness.runs.cluster import ConnectedHosts
+from onethrone.harness.runs.in_pods.active_faults import ActiveFaults
+from onethrone.harness.runs.in_pods.replacements import Replacements
+from onethrone.harness.runs.servers.leader_watch import LeaderWatch
 from onethrone.harness.systems.attached import AttachedSystem
 
 

@@ -1,6 +1,6 @@
 """Follows a host from a deleted pod to its replacement, whether a fault, an operator or an eviction deleted it.
 
-1.  The old pod's server exits, and the host becomes vacant (`harness.kubernetes.active_faults`).
+1.  The old pod's server exits, and the host becomes vacant (`harness.runs.in_pods.active_faults`).
 2.  Kubernetes creates a new pod, perhaps on another node. That node holds it back (`nemesis.injector.pods.holds`).
 3.  The host moves into the new pod, and gets a new injector. All hosts learn its new address.
 4.  The active faults are applied to the new pod. Only then may its first container start.
@@ -17,11 +17,11 @@ from collections.abc import Callable
 from onethrone.harness import HarnessError, describe_unexpected
 from onethrone.harness.hosts.injectors import STEP_DEADLINE_S, Injectors
 from onethrone.harness.kubernetes import pods
-from onethrone.harness.kubernetes.active_faults import ActiveFaults
 from onethrone.harness.kubernetes.hosts import PodHosts
 from onethrone.harness.kubernetes.kubectl import DEADLINE_S, Object
 from onethrone.harness.kubernetes.pods import Pod
 from onethrone.harness.runs.cluster import ConnectedHosts
+from onethrone.harness.runs.in_pods.active_faults import ActiveFaults
 
 LOG = logging.getLogger(__name__)
 
