@@ -24,7 +24,9 @@ from onethrone.harness.workloads.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
 CLIENT_HOST = "onethrone-client"
-"""On Kubernetes, the pod of ours that sends the requests for all applications that run behind a Service."""
+"""On Kubernetes, the pod of ours that sends the requests for all applications that run behind a Service.
+
+No fault includes it, because that would not affect the application's own pods."""
 COPIES = "applications.files"
 """The folder, next to a saved plan, with the copies of the applications' files (`harness.plan.application_files`)."""
 VARIABLE = re.compile(r"\$\{(\w+)\}")

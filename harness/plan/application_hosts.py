@@ -25,7 +25,6 @@ from onethrone.harness.systems.interface import Ensemble, Profile, Program, Serv
 from onethrone.harness.systems.services import WithMoreServices, host_of, service
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.placeholders import fill
-from onethrone.nemesis.faults import FAULT_TYPES
 
 USER = "nobody"
 CONFIGURATION = "commands.json"
@@ -48,9 +47,8 @@ def with_applications(
 def _client_service(ensemble: Ensemble) -> ServerSpec:
     """Returns the service for `CLIENT_HOST`, which is idle, because its SSH server forwards the requests."""
     directory = next((node.directory for node in ensemble.nodes.values()), "")
-    why = "this pod only sends the requests, so a fault on it would not affect your application's own pods"
     spec = service(("sleep", "infinity"), directory, Startup(name=CLIENT_HOST))
-    return replace(spec, programs=(), unsupported_faults=dict.fromkeys(FAULT_TYPES, why), is_application=True)
+    return replace(spec, programs=(), is_application=True)
 
 
 def _service(application: ApplicationPlan, variables: Callable[[], dict[str, str]], ensemble: Ensemble) -> ServerSpec:

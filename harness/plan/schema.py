@@ -241,6 +241,7 @@ def service_hosts(plan: Plan, system: System) -> dict[str, str]:
 def roles_of(plan: Plan, system: System) -> ClusterView:
     """Returns the run's hosts by role, as a view without a leader. Its `servers` include the spares."""
     profile, servers, services = system.profile(), all_hosts(plan), service_hosts(plan, system)
+    services.pop(CLIENT_HOST, None)
     names = profile.replication.coordinators if profile.replication else ()
     hosts = {server: server for server in servers} | services
     applications = hosts_of_applications(plan).values()
@@ -249,7 +250,7 @@ def roles_of(plan: Plan, system: System) -> ClusterView:
         candidates=tuple(profile.candidates),
         services=tuple(services.values()),
         coordinators=tuple(host for name, host in hosts.items() if name in names),
-        applications=tuple(host for host in services.values() if host in applications and host != CLIENT_HOST),
+        applications=tuple(host for host in services.values() if host in applications),
         proxies=tuple(proxies.find(system, services, applications)) if applications else (),
     )
 

@@ -53,6 +53,7 @@ from onethrone.harness import HarnessError, HostError, Message, Option, Spelling
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.incidents.analysis import summary_file
 from onethrone.harness.plan import generated_schedule, latency, run_length
+from onethrone.harness.plan.application import CLIENT_HOST
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import spec_with_spares
@@ -546,7 +547,8 @@ class _Run:
             run_op.lease,
             setup.ensemble.spares,
         )
-        monitor.services, monitor.coordinators = tuple(run_op.services), tuple(run_op.coordinators)
+        monitor.services = tuple(host for host in run_op.services if host != CLIENT_HOST)
+        monitor.coordinators = tuple(run_op.coordinators)
         monitor.applications, monitor.proxies = tuple(run_op.application_services), tuple(run_op.proxies)
         return monitor
 
