@@ -12,7 +12,7 @@ from onethrone.nemesis import scenarios
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.pod_faults import DELETE_POD
 from onethrone.nemesis.scenarios import SILENT_PARTITION, Among, Scenario, Sign, scenario
-from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, ScenarioScript
+from onethrone.nemesis.script import DETECTED, GAP, LOAD, Context, Impossible, ScenarioScript
 from onethrone.nemesis.target_lists import name_of
 
 DELETE = (DELETE_POD,)
@@ -37,10 +37,10 @@ def deleted_leader_pod(script: ScenarioScript) -> None:
 def isolated_leader_pod(script: ScenarioScript) -> None:
     """The leader loses its peers and coordinators, but not its clients, for longer than its liveness probe allows."""
     assert script.context.pods is not None
-    old = _isolate_leader(script)
+    _isolate_leader(script)
     # A probe that needs a quorum only starts to fail when the server has noticed the partition.
     script.sleep(DETECTED - GAP, seconds=max(0.0, script.context.pods.liveness_s - OBSERVE_S))
-    _stay_isolated(script, old)
+    _observe(script)
 
 
 @scenario(Sign.REPLACED_IN_PARTITION, Sign.FAILOVER, among=Among.PODS)
@@ -49,10 +49,11 @@ def deleted_in_partition(script: ScenarioScript) -> None:
     old = _isolate_leader(script)
     script.sleep(script.rng.uniform(0, GAP), seconds=scenarios.PARTITION_SETUP_S)
     deletion = script.start(DELETE, old)
-    if script.rng.random() < 0.5:
+    # An isolated server may need its whole grace period to exit, which must not use up the time for observing.
+    if script.rng.random() < 0.5 or not script.available(LOAD):
         script.converge()
     script.stop(deletion)
-    _stay_isolated(script, old)
+    _observe(script)
 
 
 @scenario(Sign.ALL_PODS_REPLACED, among=Among.PODS)
@@ -97,9 +98,11 @@ def _isolate_leader(script: ScenarioScript) -> str:
     return leader
 
 
-def _stay_isolated(script: ScenarioScript, server: str) -> None:
-    """Waits for the failover and for pods that are starting, and then keeps `server` isolated for `OBSERVE_S`."""
+def _observe(script: ScenarioScript) -> None:
+    """Waits for the failover and for pods that are starting, and gives clients `OBSERVE_S` to write to every pod.
+
+    A schedule can only wait before a fault starts or stops. In a run without `load`, the wait therefore comes last.
+    """
     script.converge()
-    # A schedule can only wait before a fault starts or stops, so the time after the wait needs a fault of its own.
-    script.start(SILENT_PARTITION, server, FROM_PEERS)
+    script.maybe(LOAD, "all", writers=1, writes=30)
     script.sleep(seconds=OBSERVE_S)

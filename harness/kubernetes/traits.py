@@ -1,4 +1,4 @@
-"""Reads what the schedule generator needs to know about pods from the plan and from the members' pod specs."""
+"""Reads what the schedule generator needs to know from the members' pod specs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from onethrone.harness.kubernetes.kubectl import Object
 from onethrone.harness.kubernetes.pods import Pod
-from onethrone.harness.plan.kubernetes import API_SERVER, KubernetesPlan
+from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.nemesis.pod_faults import PodTraits
 
 LIVENESS_MAX_S = 210.0
@@ -16,12 +16,9 @@ POD_AGE_S = 15.0
 used, because a seed must always generate the same schedule."""
 
 
-def traits_of(plan: KubernetesPlan, members: Sequence[Object] = ()) -> PodTraits:
-    """Returns the traits of the member pods. Without `members`, as in a dry run, it has only what the plan says."""
-    namespaces = {selector.rpartition(":")[0] for selector in plan.coordinators}
-    return PodTraits(
-        is_disposable=not plan.namespace,
-        has_external=API_SERVER in plan.coordinators or bool(namespaces - {"", plan.namespace}),
+def traits_of(plan: KubernetesPlan, members: Sequence[Object]) -> PodTraits:
+    """Returns the plan's traits, completed from the specs of the member pods."""
+    return plan.pod_traits._replace(
         keeps_data=bool(members) and all(_mounts_claim(pod, plan.container) for pod in members),
         liveness_s=max((time_s for time_s in _liveness_times_s(members) if time_s <= LIVENESS_MAX_S), default=0.0),
     )

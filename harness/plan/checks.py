@@ -20,7 +20,6 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import (
     application_checks,
     attach,
@@ -387,7 +386,7 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
         system, {host: system.server(host).unsupported_faults for host in host_names(plan)}
     )
     if plan.kubernetes.enabled:
-        refused |= traits_of(plan.kubernetes).unsupported
+        refused |= plan.kubernetes.pod_traits.unsupported
     else:
         refused[DELETE_POD] = "only a run on Kubernetes has pods ([kubernetes] in a plan); use stop instead"
     return [

@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness.formats.toml import Problem
+from onethrone.nemesis.pod_faults import PodTraits
 
 API_SERVER = "api-server"
 """The entry of `coordinators`, and the name of the host, that stands for the Kubernetes API server."""
@@ -93,6 +94,13 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
     def marks_leader(self) -> bool:
         """True if the leader is known by a label or a Lease, and not from the servers themselves."""
         return bool(self.leader_label or self.leader_lease)
+
+    @property
+    def pod_traits(self) -> PodTraits:
+        """What the plan alone says about the possible faults. `harness.kubernetes.traits` adds the pod specs."""
+        namespaces = {selector.rpartition(":")[0] for selector in self.coordinators}
+        has_external = API_SERVER in self.coordinators or bool(namespaces - {"", self.namespace})
+        return PodTraits(is_disposable=not self.namespace, has_external=has_external)
 
     @property
     def may_write(self) -> bool:

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from onethrone.harness.kubernetes import traits
-from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.nemesis import generator
@@ -70,7 +70,7 @@ def test_the_isolation_outlasts_the_probe_and_spares_only_the_clients(liveness_s
     schedule = default_run(context_of(pods, primary=Primary(1)))
     faults = [fault for fault in schedule.faults if fault.scenario.startswith("isolated-leader-pod")]
     assert liveness_s < (faults[0].for_s or 0) < liveness_s + 10
-    unreachable = {host for fault in faults for host in resolve(fault, VIEW, 1).grudge["n1"]}
+    unreachable = {host for fault in faults if fault.shape for host in resolve(fault, VIEW, 1).grudge["n1"]}
     assert unreachable == {"n2", "n3", "api-server", "operator-1"}
 
 
@@ -123,7 +123,7 @@ def test_data_is_kept_only_if_every_server_mounts_a_claim() -> None:
     ("coordinator", "is_external"), [("api-server", True), ("other:app=a", True), ("mine:app=a", False), ("a=b", False)]
 )
 def test_external_coordinators_rule_out_degraded_links(coordinator: str, is_external: bool) -> None:
-    pods = traits.traits_of(KubernetesPlan(namespace="mine", coordinators=(coordinator,)))
+    pods = KubernetesPlan(namespace="mine", coordinators=(coordinator,)).pod_traits
     assert ("loss" in pods.unsupported) == is_external
 
 

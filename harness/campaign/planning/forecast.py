@@ -22,7 +22,6 @@ from onethrone.harness.campaign.planning.run_count import count_runs
 from onethrone.harness.campaign.planning.time_limits import RunLength
 from onethrone.harness.formats import durations
 from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.scheduling import run_schedule
@@ -142,7 +141,7 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
         )
         usual = run_schedule.usual_fault_types(system, plans.can_make_spares(run))
         if run.kubernetes.enabled:
-            pods = traits_of(run.kubernetes)
+            pods = run.kubernetes.pod_traits
             impossible |= pods.unsupported
             usual = list(dict.fromkeys([*pods.default_fault_types, *pods.unsupported]))
     unsupported = plans.unsupported_faults(plan, target) | impossible

@@ -42,7 +42,6 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import (
     application_checks,
     application_files,
@@ -533,7 +532,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
             ]
             reasons = dict.fromkeys(not_for_candidates, why) | reasons
     if run.kubernetes.enabled:
-        reasons |= traits_of(run.kubernetes).unsupported
+        reasons |= run.kubernetes.pod_traits.unsupported
     return reasons
 
 

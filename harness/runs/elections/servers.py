@@ -12,7 +12,6 @@ from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
 from onethrone.checker.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
-from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import generated_schedule
 from onethrone.harness.plan.schema import Plan, events_of, roles_of, tests_clients_first, time_limit_s
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -164,7 +163,7 @@ def _pod_traits(plan: Plan, system: System) -> PodTraits | None:
     if not plan.kubernetes.enabled:
         return None
     own, roles = unwrapped(system), roles_of(plan, system)
-    traits = own.pod_traits if isinstance(own, AttachedSystem) and own.pod_traits else traits_of(plan.kubernetes)
+    traits = own.pod_traits if isinstance(own, AttachedSystem) and own.pod_traits else plan.kubernetes.pod_traits
     listed = [host for host in plan.kubernetes.coordinator_hosts if host in roles.services]
     return traits._replace(operators=tuple(host for host in listed if host not in roles.coordinators))
 

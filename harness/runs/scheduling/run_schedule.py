@@ -22,7 +22,6 @@ from onethrone.checker.summary import Untestable
 from onethrone.checker.watch import CONVERGED
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.kubernetes.traits import traits_of
 from onethrone.harness.plan import (
     custom,
     generated_schedule,
@@ -363,7 +362,7 @@ def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capab
     Kubernetes, it has every fault type that is unavailable there.
     """
     if plan.kubernetes.enabled and not (plan.nemesis.schedule or plan.nemesis.faults):
-        return impossible_fault_types(system, capabilities) | traits_of(plan.kubernetes).unsupported
+        return impossible_fault_types(system, capabilities) | plan.kubernetes.pod_traits.unsupported
     impossible = {} if plan.nemesis.schedule or plan.nemesis.faults else impossible_fault_types(system, capabilities)
     return {fault_type: impossible[fault_type] for fault_type in usual_fault_types(system) if fault_type in impossible}
 
@@ -409,7 +408,7 @@ def choose(
         if name in schedule.hosts_exposed(fault_type, view)
     }
     if plan.kubernetes.enabled:  # a dry run has no attached system that would say so
-        on_pods = traits_of(plan.kubernetes).unsupported
+        on_pods = plan.kubernetes.pod_traits.unsupported
         inapplicable |= {name: on_pods[name] for name in _fault_types_of(schedule) if name in on_pods}
     refusals = [f"{fault_type}: {why}" for fault_type, why in inapplicable.items()] or schedule.refusals(
         capabilities, view
