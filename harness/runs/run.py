@@ -584,6 +584,8 @@ def _announce_run(run_op: RunOp, progress: Progress) -> None:
     progress.announce(f"testing {run_op.cluster_under_test} ({size}) with seed {run_op.seed}")
     for line in (*run_op.assumptions, *_describe_roles(run_op)):
         progress.announce(line)
+    if run_op.kubernetes and run_op.impossible_faults:
+        progress.announce(f"fault types unavailable on these pods: {', '.join(sorted(run_op.impossible_faults))}")
     for line in Untestable.of(run_op).reasons:
         progress.log(f"this run cannot test {line}")
     if remark := describe_unenforced(run_op):
