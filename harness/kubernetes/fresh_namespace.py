@@ -9,7 +9,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from onethrone.harness import UsageError
@@ -20,6 +20,9 @@ from onethrone.harness.kubernetes.preflight import Installation
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.terminal.progress import Progress
 
+_OFTEN_IN_CHARTS = "clusterroles,clusterrolebindings,crds,validatingwebhookconfigurations,mutatingwebhookconfigurations"
+_RELEASE_NAMESPACE = "meta.helm.sh/release-namespace"
+
 
 @dataclass(frozen=True)
 class FreshNamespace:
@@ -27,6 +30,7 @@ class FreshNamespace:
 
     Attributes:
         owner: The agents' namespace. Unless `keep` is set, Kubernetes deletes everything else when it is gone.
+        resources: The types of the cluster-wide objects that were created so far.
     """
 
     plan: KubernetesPlan
@@ -34,12 +38,14 @@ class FreshNamespace:
     installation: Installation
     owner: Object
     keep: bool
+    resources: set[str] = field(default_factory=set)
+    _hooks: list[Object] = field(default_factory=list)
 
     def install(self, progress: Progress) -> None:
         """Creates the namespace and installs the system. Raises UsageError."""
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.kubectl.namespace}}
         cluster_wide = self.installation.cluster_wide
-        crds = [each for each in cluster_wide if each["kind"] == manifests.CRD]
+        crds = [each for each in cluster_wide if each["kind"] == manifests.CRD and not _is_hook(each)]
         try:
             manifests.send(self.kubectl, "create", [self._owned(namespace)], "--validate=false")
             if crds:
@@ -50,12 +56,35 @@ class FreshNamespace:
             manifests.send(self.kubectl, "create", files)
         except KubectlFailed as error:
             raise UsageError(error.message, remedy="Fix the objects that the cluster has rejected.") from None
+        try:
+            self._run_installers()
+        finally:
+            try:
+                self._adopt_from_helm()
+            except KubectlFailed as error:
+                progress.announce(f"Cluster-wide objects that Helm created may stay behind: {error}")
+
+    def _run_installers(self) -> None:
+        """Installs the chart, and runs the command. Raises UsageError."""
         if self.plan.chart:
             argv = [*manifests.helm_argv(self.plan, self.kubectl.namespace, "install"), "--skip-crds"]
             self._run("`helm install`", argv, manifests.environment())
         if self.plan.command:
             with pinned_environment(self.kubectl) as environment:
                 self._run("the install command", ["sh", "-ec", self.plan.command], environment)
+
+    def _adopt_from_helm(self) -> None:
+        """Marks the cluster-wide objects that a chart's hooks, or a command's `helm install`, created as this run's."""
+        found = manifests.send(self.kubectl, "get", self._hooks, "--ignore-not-found")
+        if self.plan.command:
+            for each in self.kubectl.get(_OFTEN_IN_CHARTS, "--selector=app.kubernetes.io/managed-by=Helm")["items"]:
+                metadata = each["metadata"]
+                is_new = metadata["creationTimestamp"] >= self.owner["metadata"]["creationTimestamp"]
+                if is_new and metadata.get("annotations", {}).get(_RELEASE_NAMESPACE) == self.kubectl.namespace:
+                    found.append(each)
+        types, patch = manifests.ResourceTypes(self.kubectl, found), json.dumps(self._owned({"metadata": {}}))
+        self.resources.update(map(types.resource, found))
+        manifests.send(self.kubectl, "patch", found, "--type=merge", f"--patch={patch}")
 
     def _owned(self, manifest: Object) -> Object:
         """Returns a copy of a cluster-wide object that is marked as this run's."""
@@ -68,7 +97,7 @@ class FreshNamespace:
             metadata["labels"]["app.kubernetes.io/managed-by"] = "Helm"
             metadata["annotations"] = metadata.get("annotations", {}) | {
                 "meta.helm.sh/release-name": self.plan.release,
-                "meta.helm.sh/release-namespace": self.kubectl.namespace,
+                _RELEASE_NAMESPACE: self.kubectl.namespace,
             }
         return {**manifest, "metadata": metadata}
 
@@ -81,11 +110,15 @@ class FreshNamespace:
             if run := existing["metadata"].get("labels", {}).get(RUN_LABEL):
                 remedy = "Runs with cluster-wide objects cannot overlap. If --keep left the object behind, delete it."
                 raise UsageError(f"{title} belongs to another run ({run})", remedy=remedy)
-            if missing.pop(title) in self.installation.chart and existing["kind"] != manifests.CRD:
+            wanted = missing.pop(title)
+            if wanted in self.installation.chart and (wanted["kind"] != manifests.CRD or _is_hook(wanted)):
                 remedy = "Choose another `release` in [kubernetes], or turn the object off in the chart's values."
                 raise UsageError(f"the chart would replace the existing {title}", where=self.plan.chart, remedy=remedy)
             progress.announce(f"{title} already exists, and is used unchanged")
-        manifests.send(self.kubectl, "create", [self._owned(each) for each in missing.values() if not _is_hook(each)])
+        self.resources.update(map(self.installation.types.resource, missing.values()))
+        hooks = [each for each in missing.values() if _is_hook(each) and each in self.installation.chart]
+        self._hooks.extend(hooks)
+        manifests.send(self.kubectl, "create", [self._owned(each) for each in missing.values() if each not in hooks])
 
     def _run(self, what: str, argv: Sequence[str], environment: dict[str, str]) -> None:
         """Runs an installer. Raises UsageError if it fails, or waits for a pod that is stuck."""
@@ -119,16 +152,15 @@ class FreshNamespace:
     def deletions(self) -> Iterator[list[str]]:
         """Yields the arguments of the `kubectl delete` commands that remove the installation, in order."""
         ours = f"--selector={RUN_LABEL}={self.owner['metadata']['name']}"
-        resources = set(map(self.installation.types.resource, self.installation.cluster_wide))
         crds = "customresourcedefinitions.apiextensions.k8s.io"
         defined = {each["metadata"]["name"] for each in self.installation.objects if each["kind"] == manifests.CRD}
         # Custom resources go first, while their operator can still remove its finalizers.
-        for group in (resources & defined, resources & {crds}):
+        for group in (self.resources & defined, self.resources & {crds}):
             if group:
                 yield [",".join(sorted(group)), ours]
         yield ["namespaces", ours, "--wait=false"]
         yield ["pods", "--all", "--grace-period=1", "--wait=false"]
-        if others := resources - defined - {crds}:
+        if others := self.resources - defined - {crds}:
             yield [",".join(sorted(others)), ours]
 
 

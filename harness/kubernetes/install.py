@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import re
 import secrets
 import threading
 import time
@@ -24,6 +25,7 @@ from onethrone.harness.kubernetes.fresh_namespace import FreshNamespace
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.manifests import rendered
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.runs import consent
 from onethrone.harness.terminal.progress import Progress
 
 __all__ = ["Installed", "describe", "installed", "rendered"]
@@ -31,6 +33,8 @@ __all__ = ["Installed", "describe", "installed", "rendered"]
 LOG = logging.getLogger(__name__)
 
 HEARTBEAT_EVERY_S = 8.0
+_USUALLY_CLUSTER_WIDE = re.compile(r"^(Cluster.|Validating|Mutating|CSI|APIService)|(Class|Definition|Volume)$")
+"""Recognizes the kinds of cluster-wide objects in a dry run that may not ask the cluster."""
 
 
 @dataclass(frozen=True)
@@ -61,7 +65,8 @@ def installed(
     Raises:
         UsageError: The cluster cannot be used, or the system does not start.
     """
-    kubectl, own = _namespaces(plan, f"onethrone-{secrets.token_hex(3)}")
+    consent.check_plan(plan)
+    kubectl, own = _namespaces(plan, f"onethrone-{secrets.token_hex(4)}")
     installation = preflight.check(plan.kubernetes, kubectl, own)
     is_fresh = not plan.kubernetes.namespace
     tested = [] if is_fresh else startup.wait_for_tested(kubectl, plan, may_have_operator=False)
@@ -94,8 +99,6 @@ def installed(
 def _namespaces(plan: Plan, name: str) -> tuple[Kubectl, Kubectl]:
     """Returns a `Kubectl` for the namespace under test, and one for the agents' namespace."""
     context = plan.kubernetes.context
-    if not context:  # kubectl would use the current context
-        raise UsageError("no context is set", where="kubernetes.context", remedy="See `kubectl config get-contexts`.")
     return Kubectl(context, plan.kubernetes.namespace or name), Kubectl(context, f"{name}-agents")
 
 
@@ -159,7 +162,7 @@ def _heartbeat(own: Kubectl) -> Iterator[None]:
 def _remove(fresh: FreshNamespace, progress: Progress) -> None:
     """Removes the installation or, with --keep, tells the user how to."""
     if fresh.keep:
-        resources = {"namespaces", *map(fresh.installation.types.resource, fresh.installation.cluster_wide)}
+        resources = {"namespaces", *fresh.resources}
         progress.announce(
             f"Kept the namespace {fresh.kubectl.namespace}. To remove it: kubectl --context={fresh.kubectl.context} "
             f"delete {','.join(sorted(resources))} -l {own_pods.RUN_LABEL}={fresh.owner['metadata']['name']}"
@@ -180,22 +183,27 @@ def _delete(kubectl: Kubectl, progress: Progress, *arguments: str) -> None:
 def describe(plan: Plan, client_hosts: Sequence[str]) -> Iterator[str]:
     """Yields the lines of a dry run that list what `installed` would create. Raises UsageError as it would."""
     kubectl, own = _namespaces(plan, manifests.PLACEHOLDER)
-    installation = preflight.check(plan.kubernetes, kubectl, own)
-    yield f"Creates the following in the context {kubectl.context}, and removes it at the end:"
     nodes = "each node where the tested pods can run"
-    if plan.kubernetes.namespace:
-        nodes = ", ".join(_agent_nodes(kubectl, startup.SelectedPods(kubectl, plan).tested))
+    if plan.kubernetes.is_allowed:
+        installation = preflight.check(plan.kubernetes, kubectl, own)
+        objects, cluster_wide = installation.objects, installation.cluster_wide
+        if plan.kubernetes.namespace:
+            nodes = ", ".join(_agent_nodes(kubectl, startup.SelectedPods(kubectl, plan).tested))
+    else:
+        objects = rendered(plan.kubernetes)
+        cluster_wide = [each for each in objects if _USUALLY_CLUSTER_WIDE.search(each["kind"])]
+        yield "The cluster was not contacted. Add --allow-context to check your permissions and each object's scope."
+    yield f"Creates the following in {kubectl.context or 'your cluster'}, and removes it at the end:"
     yield f"  Namespace/{own.namespace}, in which Pod Security allows privileged pods"
     yield f"    a PRIVILEGED pod with hostPID and the image {plan.kubernetes.image}, on {nodes}"
     yield f"    a Pod, ServiceAccount, Role and RoleBinding named {own_pods.CLEANUP}, in case Onethrone is killed"
     if not plan.kubernetes.namespace:
         yield f"  Namespace/{kubectl.namespace}"
-    cluster_wide = installation.cluster_wide
-    yield from (f"    {manifests.title(each)}" for each in installation.objects if each not in cluster_wide)
+    yield from (f"    {manifests.title(each)}" for each in objects if each not in cluster_wide)
     yield from (f"    an unprivileged pod for {host}" for host in client_hosts)
     yield from (f"  {manifests.title(each)} (cluster-wide), unless it already exists" for each in cluster_wide)
     if plan.kubernetes.command:
-        yield "Runs the install command. What it creates is not listed, and is removed only from the fresh namespace."
+        yield "Runs the install command. Its objects are not listed, and those outside the namespace may stay behind."
     if plan.kubernetes.namespace:
         writes = "writes test data" if plan.kubernetes.may_write else "writes no data"
         yield f"Injects faults into the running pods in the namespace {kubectl.namespace}, and {writes}."

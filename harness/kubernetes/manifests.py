@@ -15,7 +15,7 @@ from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.systems.compose.secrets import map_strings
 
 CRD = "CustomResourceDefinition"
-PLACEHOLDER = "onethrone-xxxxxx"
+PLACEHOLDER = "onethrone-xxxxxxxx"
 """Stands for the fresh namespace before a run has chosen its name."""
 
 
@@ -29,7 +29,7 @@ def of_files(plan: KubernetesPlan, namespace: str) -> list[Object]:
     objects = []
     for path in plan.manifests:
         option = "--kustomize" if Path(path, "kustomization.yaml").is_file() else "--filename"
-        objects += _parse(plan, path, f"{option}={path}")
+        objects += _parse(path, f"{option}={path}")
     return moved(objects, namespace)
 
 
@@ -44,9 +44,15 @@ def moved(objects: Sequence[Object], namespace: str) -> list[Object]:
     homes |= {subject.get("namespace") for subject in subjects if subject.get("name") in accounts}
     home, service = _any_of([str(each) for each in homes if each]), _any_of(_names(objects, "Service"))
     dns_name = re.compile(rf"(?<![\w-])({service})\.(?:[a-z0-9-]+(?=\.svc\b)|(?:{home})(?![\w.-]))")
-    kept = [each for each in objects if each["kind"] != "Namespace"]
+    kept = [_without_identity(each) for each in objects if each["kind"] != "Namespace"]
     kept = map_strings(kept, lambda text: dns_name.sub(rf"\1.{namespace}", text))
     return list(json.loads(re.sub(f'"namespace": "(?:{home})"', f'"namespace": "{namespace}"', json.dumps(kept))))
+
+
+def _without_identity(manifest: Object) -> Object:
+    """Drops the fields that tie the output of `kubectl get` to the original object, and that `create` rejects."""
+    metadata = {key: value for key, value in manifest["metadata"].items() if key not in ("resourceVersion", "uid")}
+    return {**manifest, "metadata": metadata}
 
 
 def _names(objects: Sequence[Object], kind: str) -> list[str]:
@@ -74,12 +80,10 @@ def of_chart(plan: KubernetesPlan, namespace: str) -> list[Object]:
     """Returns the objects that the plan's chart would create, including CRDs and hooks. Raises UsageError."""
     if not plan.chart:
         return []
-    kubectl = Kubectl(plan.context, namespace)
     argv = [*helm_argv(plan, namespace, "template"), "--include-crds", "--skip-tests"]
     try:
-        argv.append(f"--kube-version={json.loads(kubectl.run('get', '--raw=/version'))['gitVersion']}")
-        apis = {api for *_, version, _, kind in _api_resources(kubectl) for api in (version, f"{version}/{kind}")}
-        argv.append(f"--api-versions={','.join(sorted(apis))}")
+        if plan.is_allowed:
+            argv += _capabilities(Kubectl(plan.context, namespace))
         result = subprocess.run(argv, input=b"", env=environment(), capture_output=True, timeout=DEADLINE_S, check=True)
     except FileNotFoundError:
         raise UsageError("helm is not installed", remedy="Install it, and add it to your PATH.") from None
@@ -91,14 +95,21 @@ def of_chart(plan: KubernetesPlan, namespace: str) -> list[Object]:
     except KubectlFailed as error:
         raise UsageError(error.message, where="kubernetes.context") from None
     # Helm may print the digest of a chart that it has pulled before the first document.
-    return _parse(plan, plan.chart, "--filename=-", b"".join(result.stdout.partition(b"---\n")[1:]))
+    return _parse(plan.chart, "--filename=-", b"".join(result.stdout.partition(b"---\n")[1:]))
 
 
-def _parse(plan: KubernetesPlan, where: str, source: str, stdin: bytes = b"") -> list[Object]:
+def _capabilities(kubectl: Kubectl) -> list[str]:
+    """Returns the options with which `helm template` renders a chart as `helm install` would on this cluster."""
+    release = json.loads(kubectl.run("get", "--raw=/version"))["gitVersion"]
+    apis = {api for *_, version, _, kind in _api_resources(kubectl) for api in (version, f"{version}/{kind}")}
+    return [f"--kube-version={release}", f"--api-versions={','.join(sorted(apis))}"]
+
+
+def _parse(where: str, source: str, stdin: bytes = b"") -> list[Object]:
     """Lets kubectl convert YAML to objects, by applying an empty patch offline. Raises UsageError."""
-    patch = ("patch", "--local", "--type=merge", "--patch={}", "--output=json")
+    patch = ("patch", "--local", "--type=merge", "--patch={}", "--output=json", f"--kubeconfig={os.devnull}")
     try:
-        objects = from_json(Kubectl(plan.context, "").run(*patch, source, stdin=stdin))
+        objects = from_json(Kubectl("", "").run(*patch, source, stdin=stdin))
     except KubectlFailed as error:
         # kubectl quotes an object that it cannot decode, and that may be a Secret.
         problem = re.sub(r"""( in '\{|^[^\n{]*":["{]).*""", "", error.message.partition(": ")[2], flags=re.S)
@@ -118,7 +129,7 @@ def from_json(output: bytes) -> list[Object]:
 
 
 def send(kubectl: Kubectl, verb: str, objects: Sequence[Object], *options: str) -> list[Object]:
-    """Runs `kubectl create` or `kubectl get` on objects, and returns the server's versions. Raises KubectlFailed."""
+    """Runs a command such as `kubectl create` on objects, and returns the server's versions. Raises KubectlFailed."""
     if not objects:
         return []
     stdin = "\n".join(map(json.dumps, objects)).encode()

@@ -17,11 +17,12 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
+from onethrone.harness.kubernetes import install
 from onethrone.harness.plan import generated_schedule, run_length, trust
 from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
-from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, system_of
+from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, service_hosts, system_of
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import ConnectedHosts, connected, spec_with_services
@@ -68,7 +69,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     fixed_schedule, left_out = run_schedule.load_schedule(plan)
     spec_with_services(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
-    system, ensemble = locate_system(plan, directory, connect=not is_untrusted)
+    system, ensemble = locate_system(plan, directory, connect=not (is_untrusted or plan.kubernetes.enabled))
     run_length.refuse_if_too_slow(plan, system)
     if fixed_schedule is not None:
         generated_schedule.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
@@ -87,7 +88,8 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     is_whole = verbose or is_untrusted
     lines = [*unsafe, *_describe_hosts(plan, system, ensemble, is_whole)]
     lines += [line for application in plan.applications or () for line in _describe_application(application)]
-    if is_whole or not host_spec(plan.hosts).provisioned:
+    lines += _describe_kubernetes(plan, system, is_untrusted)
+    if not plan.kubernetes.enabled and (is_whole or not host_spec(plan.hosts).provisioned):
         lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
     lines += _describe_schedule(schedule) if is_whole or fixed_schedule else [_sum_up(schedule)]
     if left_out or over_limits:
@@ -169,6 +171,19 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
         command = f": {command or _one_line(service.argv)}" if with_commands or not spec.provisioned else "."
         what = f": the image {service.container.image}" if service.container else command
         yield f"An extra host runs {describe_service(service)}{what}"
+
+
+def _describe_kubernetes(plan: Plan, system: System, is_untrusted: bool) -> Iterator[str]:
+    """Yields lines about what the run would create on Kubernetes, if it runs there."""
+    if not plan.kubernetes.enabled:
+        return
+    if is_untrusted:  # rendering its manifests or chart could download files
+        yield f"Starts PRIVILEGED pods with the image {plan.kubernetes.image} on your Kubernetes cluster."
+        return
+    services = service_hosts(plan, system).values()
+    yield from install.describe(plan, [host for host in services if host not in plan.kubernetes.coordinator_hosts])
+    yield "The run adapts its faults to the pods' timeouts and probes, so a generated schedule is only an example."
+    yield ""
 
 
 def _describe_application(application: ApplicationPlan) -> Iterator[str]:
