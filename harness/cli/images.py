@@ -1,4 +1,4 @@
-"""`onethrone hosts images`: the images behind `--hosts containers:5` and `--hosts vms:3`."""
+"""`onethrone hosts images`: the images behind `--hosts containers:5`, `--hosts vms:3` and our Kubernetes pods."""
 
 from __future__ import annotations
 
@@ -28,8 +28,10 @@ def images() -> None:
       onethrone hosts images build bookworm+zookeeper
       # Build the image for --hosts vms:3
       onethrone hosts images build --vm
+      # Build the image for Onethrone's pods on Kubernetes
+      onethrone hosts images kubernetes
 
-    A run builds its image automatically if it is missing.
+    A run on containers or virtual machines builds its image automatically if it is missing.
     """
 
 
@@ -53,13 +55,15 @@ def build(recipe: str, boots: bool, as_json: bool) -> None:
 @images.command()
 @click.argument("recipe", default="", metavar="[RELEASE+PACKAGE]")
 @click.option(
-    "--output",
+    "--out",
+    "output",
     type=click.Path(dir_okay=False, path_type=Path),
     default="onethrone-agent.tar",
     show_default=True,
     help="The image archive to write.",
 )
-def kubernetes(recipe: str, output: Path) -> None:
+@click.option("--containerfile", is_flag=True, help="Only print a Containerfile, to build the image with Docker.")
+def kubernetes(recipe: str, output: Path, containerfile: bool) -> None:
     """Build the image for Onethrone's pods on Kubernetes.
 
     \b
@@ -69,6 +73,9 @@ def kubernetes(recipe: str, output: Path) -> None:
 
     Add Debian packages, as in +python3-psycopg2, if a command in your plan needs them.
     """
+    if containerfile:
+        click.echo(agent_image.containerfile(Recipe.parse(recipe)))
+        return
     agent_image.write_archive(output, Recipe.parse(recipe))
     archive = shlex.quote(str(output))
     click.echo(f"Wrote {DEFAULT_IMAGE} to {output} ({output.stat().st_size / 1e6:.0f} MB). Load it into your cluster:")

@@ -8,24 +8,45 @@ from __future__ import annotations
 import hashlib
 import json
 import platform
+import shlex
+import shutil
 import subprocess
 import tarfile
 import tempfile
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.hosts.provision.images import BUILD_DEADLINE_S, Recipe
+from onethrone.harness.hosts.provision.images import BUILD_DEADLINE_S, PACKAGES, TOOL, Recipe
+from onethrone.harness.hosts.provision.linux import PATH
 from onethrone.harness.plan.kubernetes import DEFAULT_IMAGE
 from onethrone.harness.process.user_namespace import as_root
 from onethrone.harness.systems.images.unpacking import architecture_of
 
 _PRIVATE_FILES = ("./etc/ssh/ssh_host_*", "./etc/apt/*", "./etc/hostname", "./etc/resolv.conf", "./var/log/*")
 """Keys, and settings copied from this machine. They are left out because users may push the image to a registry."""
-_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_IMAGE_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+def containerfile(recipe: Recipe) -> str:
+    """Returns a Containerfile for an image with the same packages, for machines that lack Debian's build tool."""
+    packages = " ".join((*PACKAGES, *recipe.packages))
+    return (
+        f"FROM docker.io/library/debian:{recipe.release}-slim\n"
+        f"RUN apt-get update && apt-get install --yes --no-install-recommends {packages} \\\n"
+        "    && mkdir -p /run/sshd && rm -rf /etc/ssh/ssh_host_* /var/lib/apt/lists/*"
+    )
 
 
 def write_archive(path: Path, recipe: Recipe) -> None:
     """Writes the image to `path` atomically, tagged as `DEFAULT_IMAGE`. Raises UsageError if that fails."""
+    if not recipe.is_built and shutil.which(TOOL.tool, path=PATH) is None:
+        command = f"onethrone hosts images kubernetes {recipe.text}".strip()
+        raise UsageError(
+            f"building the image needs {TOOL.tool}, which is not installed",
+            remedy=f"On Debian or Ubuntu, run `sudo apt-get install {TOOL.tool}`. Or build the image with Docker:\n"
+            f"  {command} --containerfile | docker build --tag {DEFAULT_IMAGE} -\n"
+            f"  docker save --output {shlex.quote(str(path))} {DEFAULT_IMAGE}",
+        )
     try:
         with tempfile.TemporaryDirectory(prefix=".onethrone-image-", dir=path.parent) as name:
             scratch = Path(name)
@@ -37,7 +58,7 @@ def write_archive(path: Path, recipe: Recipe) -> None:
                     archive.add(part, part.name)
             (scratch / "image.tar").replace(path)
     except OSError as error:
-        raise UsageError(f"cannot write {path}: {error.strerror}", remedy="Choose another --output.") from None
+        raise UsageError(f"cannot write {path}: {error.strerror}", remedy="Choose another --out.") from None
 
 
 def _write_layer(root: Path, layer: Path) -> None:
@@ -58,7 +79,7 @@ def _write_metadata(layer: Path) -> None:
         {
             "architecture": architecture_of(platform.machine()),
             "os": "linux",
-            "config": {"Env": [f"PATH={_PATH}"], "Cmd": ["bash"]},
+            "config": {"Env": [f"PATH={_IMAGE_PATH}"], "Cmd": ["bash"]},
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{layer_digest}"]},
         }
     )

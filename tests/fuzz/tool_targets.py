@@ -290,7 +290,12 @@ GROUPS: dict[str, dict[str, Options]] = {
         "list": {"--json": None},
         "shell": {"--dir": []},
     },
-    "hosts images": {"build": {"--json": None, "--vm": None}, "list": {"--json": None}, "remove": {}},
+    "hosts images": {
+        "build": {"--json": None, "--vm": None},
+        "list": {"--json": None},
+        "kubernetes": {"--containerfile": None, "--out": ["a.tar", "none/a.tar"]},
+        "remove": {},
+    },
     "system": {
         "check": {
             "--server": ["2", "9"],

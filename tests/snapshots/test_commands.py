@@ -17,7 +17,8 @@ from tests.snapshots.transcript import (
 COMMANDS = [
     "", "run", "failover", "campaign", "system", "system init", "system check", "list", "check", "report", "serve",
     "compare", "import", "shrink", "bisect", "pack", "hosts", "hosts check", "hosts down", "hosts images",
-    "hosts images build", "hosts images list", "hosts images remove", "hosts list", "hosts shell", "hosts up", "heal",
+    "hosts images build", "hosts images kubernetes", "hosts images list", "hosts images remove",
+    "hosts list", "hosts shell", "hosts up", "heal",
     "completion", "simulate", "replay",
 ]  # fmt: skip
 

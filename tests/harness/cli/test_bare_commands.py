@@ -13,7 +13,7 @@ from tests.support.outputs import command
 
 NEED_NOTHING = {
     *("simulate", "failover", "serve", "system init"),
-    *("hosts down", "hosts list", "hosts images build", "hosts images list"),
+    *("hosts down", "hosts list", "hosts images build", "hosts images kubernetes", "hosts images list"),
 }
 ASK_FOR = {
     **dict.fromkeys(("run", "heal", "hosts check"), "--hosts"),
