@@ -78,7 +78,7 @@ def test_deleted_pods_come_back_with_new_addresses_and_their_data(namespace: Clu
         assert {pod["spec"]["nodeName"] for pod in pods} == set(NODES)
         return {pod["status"]["podIP"] for pod in pods}
 
-    namespace.kubectl("create", f"--filename={Path(__file__).with_name('etcd.yaml')}")
+    namespace.kubectl("create", f"--filename={ROOT / 'examples/kubernetes/etcd/etcd.yaml'}")
     before = addresses()
     etcdctl("put", "color", "green")
     namespace.kubectl("delete", "pods", "--all")

@@ -17,7 +17,7 @@ def load_into(cluster: Cluster) -> None:
     """Loads the image of Onethrone's pods, built by the command that users run, and those of the systems under test."""
     with tempfile.TemporaryDirectory() as folder:
         archive = Path(folder, "agent.tar")
-        command = [sys.executable, "-m", "onethrone", "hosts", "images", "kubernetes", f"--output={archive}"]
+        command = [sys.executable, "-m", "onethrone", "hosts", "images", "kubernetes", f"--out={archive}"]
         subprocess.run(command, stdout=subprocess.DEVNULL, timeout=BUILD_DEADLINE_S, check=True)
         cluster.load_archive(archive)
     for image in (images.busybox(), images.etcd(), images.python(), images.redis(), patroni.image()):

@@ -1,5 +1,5 @@
 # All pods are on one node, as in a default kind cluster. The leader lock is in a ConfigMap, and the Service selects
-# the primary by its label.
+# the primary by its label. That label can be stale, so this is not a correct deployment for applications.
 resources: [../../../../examples/kubernetes/patroni]
 patches:
   - target: {kind: StatefulSet}

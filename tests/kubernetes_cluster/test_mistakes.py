@@ -1,0 +1,66 @@
+"""Runs on Kubernetes expose deployment mistakes and server bugs.
+
+The controls of the deployment mistakes are the default runs in `test_correct_clusters.py`.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.kubernetes_cluster import Cluster, suite_images
+from tests.support.kubernetes_cluster.runs import (
+    VARIANTS,
+    finding_codes,
+    report_text,
+    run_plan,
+)
+
+pytestmark = [pytest.mark.kubernetes, pytest.mark.usefixtures("cluster"), pytest.mark.timeout(3600)]
+
+
+@pytest.fixture(scope="module")
+def kv_image(cluster: Cluster) -> None:
+    cluster.load(suite_images.planted_bugs())
+
+
+@pytest.mark.parametrize("schedule", [None, "long-partition.toml"], ids=["default", "long-partition"])
+def test_a_liveness_probe_that_needs_a_quorum_is_a_warning(schedule: str | None, tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / "etcd-quorum-probe/plan.toml", tmp_path, schedule=schedule)
+    assert run.outcome == "warnings"
+    assert finding_codes(run) == {"probe-kill"}
+    assert "liveness probe (GET :2379/health" in run.warnings[0].message
+    assert "liveness probe (GET :2379/health" in report_text(run)
+
+
+def test_data_on_an_empty_dir_fails_a_default_run(tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / "etcd-empty-dir/plan.toml", tmp_path)
+    assert run.outcome == "failed"
+
+
+@pytest.mark.parametrize("plan", ["plan.toml", "by-label.toml"])
+def test_a_default_run_reports_a_service_that_sends_writes_to_a_demoted_primary(plan: str, tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / "patroni-stale-service" / plan, tmp_path)
+    assert "STALE" in finding_codes(run)
+
+
+def test_a_server_that_crashes_by_itself_fails_the_run_with_its_exit_code(tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / "etcd-crash/plan.toml", tmp_path, schedule="unrelated-pause.toml")
+    (crash,) = run.violations
+    assert list(crash.servers) == ["etcd-1"]
+    assert "code 42" in crash.message
+
+
+@pytest.mark.usefixtures("kv_image")
+@pytest.mark.parametrize(("bug", "code"), [("acks-before-commit", "lost-write"), ("reads-locally", "stale-read")])
+def test_a_default_run_finds_a_planted_bug(bug: str, code: str, tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / f"kv-{bug}/plan.toml", tmp_path)
+    assert code in {violation.code for violation in run.violations}
+
+
+@pytest.mark.usefixtures("kv_image")
+def test_the_same_server_passes_without_a_planted_bug(tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / "kv/plan.toml", tmp_path)
+    assert run.outcome == "passed"
+    assert run.failovers
