@@ -31,8 +31,6 @@ NOTICE_NS: Final = 10**9
 """How long a container may have been running when the injector notices it."""
 SETTLE_NS: Final = 60 * 10**9
 """How long a correct pod may fail to start after a fault. The cluster's DNS and the server may each cache for 30 s."""
-RESTARTS_MAX: Final = 6
-"""How many restarts of one pod a run waits for after a step of the nemesis."""
 
 EndedBy = Literal["fault", "probe", "deletion", "maybe-probe", "itself"]
 
@@ -198,6 +196,17 @@ def _is_awaited(table: Table, host: str, now_ns: int) -> bool:
     is_needed = table.phases.at(now) == "majority" and conditions(table.written, "may").at(now).majority is None
     if recent and table.faults_at(now) and not is_needed:
         return False  # the fault may be why it exits, and each further try would double the back-off
+    if len(recent) > 1 and table.phases.at(now) != "everyone" and _failing_ns(table, host) > SETTLE_NS:
+        return False  # an earlier wait has given it enough time
+    if keeps_exiting(table, host) or (len(recent) > 1 and recent[-1].time - recent[0].time > WAIT_MAX_NS):
+        return False
     last = runs[-1].end or runs[-1].signal
     since = max([last.time if last else 0, *(until for _, until in held(table, host, "may"))])
-    return now_ns - since < WAIT_MAX_NS and len(recent) <= RESTARTS_MAX and not keeps_exiting(table, host)
+    return now_ns - since < WAIT_MAX_NS
+
+
+def _failing_ns(table: Table, host: str) -> int:
+    """Returns the time from the first to the last of the errors with which a pod has exited since it had a role."""
+    left_at = max((until for _, until in table.written.when("joined", of=host).recorded), default=0)
+    times = [op.time for op in ops_of(table, host, "exited") if op.value.exit.is_failure and op.time > left_at]
+    return times[-1] - times[0] if times else 0

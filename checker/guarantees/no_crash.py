@@ -451,9 +451,11 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
         return []
     last, healed_at = failed[0], _healed_at(table)
     conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
-    is_backing_off = FOREVER - 1 in table.when("restarting", of=host).may
+    is_backing_off = table.when("restarting", of=host).may.overlapping(table.stopping_at - table.run.boot_ns, FOREVER)
     if is_backing_off and len(failed) > 1 and healed_at < FOREVER and kubelet.keeps_exiting(table, host):
-        return _report_violation(table, findings, CANNOT_START, last, conclusion)
+        # In a fast crash loop, the kubelet removes some containers before we can read their status or their log.
+        best_known = max(failed, key=lambda op: (bool(op.value.last_lines), op.value.code is not None))
+        return _report_violation(table, findings, CANNOT_START, best_known, conclusion)
     stopped = table.when("stopped", of=host).recorded
     unreported_at = FOREVER if exits[-1].op is last else last.time  # a later exit shows that there was a start
     started_at = next((since for since, _ in stopped.gaps(last.time, FOREVER)), unreported_at)

@@ -29,6 +29,7 @@ from onethrone.harness.kubernetes import probes
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.pods import Pod, is_live
 from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.systems.logs import log_layout
 from onethrone.nemesis.injector.server import exits
 
 LOG = logging.getLogger(__name__)
@@ -50,6 +51,14 @@ class Moment(NamedTuple):
 
     ns: int
     error_ns: int = 0
+
+
+class _Stop(NamedTuple):
+    """An exit that the injector saw, how a fault asked for it if one did, and when the injector saw the start."""
+
+    at: Moment
+    asked: str | None
+    started_ns: int
 
 
 class KubeletLog:
@@ -81,10 +90,11 @@ class KubeletLog:
         self._changed = threading.Condition()
         self._began_ns = time.monotonic_ns()
         self._running_since_ns: int | None = 0
-        self._stops: list[tuple[Moment, str | None]] = []
-        """The exits that still lack an exit code, each with how a fault asked for it."""
+        self._stops: list[_Stop] = []
+        """The exits that still lack an exit code."""
         uid = pod["metadata"]["uid"]
         self._seen = {("replaced", uid), *(("exited", end["containerID"]) for end in self._ends(pod))}
+        self._created: dict[str, Moment] = {}
         self._latest: dict[str, object] = {}
         self._event_counts: dict[str, Counter[str]] = {}
         """How often each Event has happened, by the UID of its pod and its own."""
@@ -99,7 +109,8 @@ class KubeletLog:
         due_from_ns = time.monotonic_ns() - STATUS_LAG_S * SECOND_NS
         with self._changed:
             self._changed.wait_for(
-                lambda: self._is_closed or all(asked or at.ns < due_from_ns for at, asked in self._stops), STATUS_LAG_S
+                lambda: self._is_closed or all(asked or at.ns < due_from_ns for at, asked, _ in self._stops),
+                STATUS_LAG_S,
             )
             self._is_closed = True
         self._exit_reader.shutdown()
@@ -113,8 +124,8 @@ class KubeletLog:
     def on_stop(self, at: Moment, asked: str | None) -> None:
         """Records that the injector has seen the container end. `asked` is set if a fault ended it."""
         with self._changed:
+            self._stops.append(_Stop(at, asked, self._running_since_ns or 0))
             self._running_since_ns = None
-            self._stops.append((at, asked))
             self._record("stopped", at, exit=Stopped(asked=asked))
             self._changed.notify_all()
 
@@ -144,10 +155,12 @@ class KubeletLog:
                 # The kubelet may have heard of the deletion before we did.
                 reason = _condition(pod, "DisruptionTarget").get("reason") or pod["status"].get("reason", "")
                 self._record("deleted", Moment(now.ns - SECOND_NS, SECOND_NS), reason=reason)
+            # The status may get its address only after the first container has crashed.
+            created = self._created.setdefault(identity.uid, now)
             if identity.addresses and self._is_first("replaced", identity.uid):
                 self._pod = pod
                 volumes = _volume_types(pod, self._spec(pod))
-                self._record("replaced", now, node=identity.node, address=identity.addresses[0], volumes=volumes)
+                self._record("replaced", created, node=identity.node, address=identity.addresses[0], volumes=volumes)
             for end in self._ends(pod):
                 if self._is_first("exited", end["containerID"]) and not self._is_closed:
                     self._exit_reader.submit(self._try_to_record_exit, pod, end)
@@ -177,9 +190,9 @@ class KubeletLog:
         """Records a container's `terminated` state, with its last log lines and any probe that may have killed it."""
         at, asked = self._take_stop(end)
         stopped = Stopped("exit", end["exitCode"], asked=asked)
-        probe, failures = self._suspected_probe(pod, stopped)
         if not asked:
             stopped.last_lines = self._last_lines(pod, end)
+        probe, failures = self._suspected_probe(pod, end, stopped)
         self._record(
             "exited",
             at,
@@ -197,8 +210,9 @@ class KubeletLog:
         lag_ns = INJECTOR_LAG_S * SECOND_NS
         earliest_ns = max(started.ns - started.error_ns, finished.ns - STATUS_LAG_S * SECOND_NS)
 
-        def matches() -> list[tuple[Moment, str | None]]:
-            return [(at, asked) for at, asked in self._stops if earliest_ns <= at.ns <= finished.ns + lag_ns]
+        def matches() -> list[_Stop]:
+            near = (stop for stop in self._stops if earliest_ns <= stop.at.ns <= finished.ns + lag_ns)
+            return [stop for stop in near if stop.started_ns <= finished.ns + SECOND_NS]
 
         def seems_running() -> bool:
             return self._running_since_ns is not None and self._running_since_ns < finished.ns - finished.error_ns
@@ -208,7 +222,7 @@ class KubeletLog:
             if found := matches():
                 self._stops.remove(found[0])
                 self._changed.notify_all()
-                return found[0]
+                return found[0].at, found[0].asked
             latest_ns = min(time.monotonic_ns(), finished.ns + finished.error_ns)
             if self._running_since_ns is not None and not seems_running():  # the next container is already running
                 return Moment(min(latest_ns, self._running_since_ns - 1), SECOND_NS), None
@@ -217,8 +231,10 @@ class KubeletLog:
                 self._monitor.report(self._host, "stopped", {}, controller_ns=latest_ns, error_ns=SECOND_NS)
             return Moment(latest_ns, SECOND_NS), None
 
-    def _suspected_probe(self, pod: Object, stopped: Stopped) -> tuple[Probe | None, int | None]:
+    def _suspected_probe(self, pod: Object, end: Object, stopped: Stopped) -> tuple[Probe | None, int | None]:
         """Returns a probe that may have killed the container that just ended, and its number of failures if known."""
+        if end.get("startedAt") == end["finishedAt"]:
+            return None, None  # too short for a probe, and asking the kubelet would make us fall behind a crash loop
         uid = pod["metadata"]["uid"]
         before, after = self._failures.get(uid, Counter()), self._count_failures(pod)
         self._failures[uid] = after
@@ -247,7 +263,7 @@ class KubeletLog:
                 log = self._kubectl.run(*command, which, deadline_s=probes.DEADLINE_S).decode(errors="replace")
                 lines = re.findall(r"(?m)^(\d{4}-\d\d-\d\dT\S+) (.*\S)", log)
                 if lines and since.ns <= self._moment(lines[-1][0]).ns <= until.ns + SECOND_NS // 2:
-                    return exits.quoted_lines([masking.masked(text) for _, text in lines])
+                    return list(map(_shortened, exits.quoted_lines([masking.masked(text) for _, text in lines])))
         return []
 
     def _record(self, event: KubeletEvent, at: Moment, message: str = "", **fields: Any) -> None:
@@ -256,8 +272,8 @@ class KubeletLog:
         message = " ".join(masking.masked(message).split())[:MESSAGE_CHARS_MAX]
         op = KubeletOp(self._host, event, message=message, **fields)
         value = msgspec.to_builtins(op)
-        if "exit" not in fields:
-            del value["exit"]
+        if known := {name: field for name, field in value.pop("exit").items() if field or type(field) is int}:
+            value["exit"] = known
         self._monitor.report("controller", "kubelet", value, controller_ns=at.ns, error_ns=at.error_ns)
         if event in ("killing", "exited", "waiting", "replaced") and not op.exit.asked:
             self._monitor.log(op.describe())
@@ -293,6 +309,11 @@ class KubeletLog:
         """Returns the `terminated` states in a pod's status, except for placeholders that name no container."""
         states = (self._status(pod).get(key, {}).get("terminated", {}) for key in ("lastState", "state"))
         return [state for state in states if state.get("containerID") and state.get("finishedAt")]
+
+
+def _shortened(line: str) -> str:
+    """Truncates a log line. JSON is reduced to its message first, because truncated JSON cannot be parsed later."""
+    return (log_layout.message(line) if line.startswith("{") else line)[:MESSAGE_CHARS_MAX]
 
 
 def _find(items: list[Object], key: str, value: str) -> Object:

@@ -171,7 +171,13 @@ def test_a_panic_that_the_injector_never_saw_fails(tmp_path: Path, volume_type: 
 
 @pytest.mark.parametrize(
     ("exits_at", "now_s", "is_waiting"),
-    [([], 300, True), ([], 400, False), ([14, 25], 90, True), ([14, 85], 90, False)],
+    [
+        ([], 300, True),
+        ([], 400, False),
+        ([14, 25], 90, True),
+        (list(range(14, 60, 2)), 90, True),
+        ([14, 85], 90, False),
+    ],
 )
 def test_the_wait_for_the_kubelet_has_a_limit(exits_at: list[int], now_s: int, is_waiting: bool) -> None:
     builder, watch = killed(), ConvergenceWatch(detect_s=0.2)

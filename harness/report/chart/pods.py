@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from onethrone.checker.history import Op
@@ -35,7 +37,8 @@ def pod_notes(timeline: Timeline) -> list[dict[str, Any]]:
             notes.append({"t": op.time // US, "text": visible(f"{value.probe.name} probe kills {value.host}")})
         elif value.event == "exited" and not value.exit.asked and (value.exit.is_failure or value.reason):
             notes.append({"t": op.time // US, "text": visible(f"{value.host} {value.reason or value.exit.describe()}")})
-    return notes
+    # Only the first exit of a crash loop is marked, or there would be no room for any text.
+    return [next(repeats) for _, repeats in groupby(notes, key=itemgetter("text"))]
 
 
 def _periods(ops: list[Op], end: int) -> list[dict[str, Any]]:

@@ -45,19 +45,18 @@ def inspect(definition: dict[str, Any], code: int, offset: int) -> dict[str, Any
         if design.get("status") in (None, status) and (design.get("line") or "") in ending
         for fault_type in design["faults"]
     }
-    fields = {"last_lines": _quote(cause, lines), "permitted_by": sorted(fault_types)}
+    fields = {"last_lines": [line[:QUOTED_CHARS] for line in _quote(cause, lines)], "permitted_by": sorted(fault_types)}
     return {name: value for name, value in fields.items() if value}
 
 
 def quoted_lines(lines: list[str]) -> list[str]:
-    """Returns the field `last_lines` for a process whose output ended with these lines, of which there must be one."""
+    """Returns the lines to quote for an exit, untruncated, given a process's output. It must not be empty."""
     return _quote([_cause(lines)], lines)
 
 
 def _quote(cause: list[str], lines: list[str]) -> list[str]:
-    """Returns the line in `cause`, if any, and the last few other lines, all truncated."""
-    quoted = [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
-    return [line[:QUOTED_CHARS] for line in quoted]
+    """Returns the line in `cause`, if any, and the last few other lines."""
+    return [*cause, *(line for line in lines[-QUOTED_LINES:] if line not in cause)]
 
 
 def _cause(lines: list[str]) -> str:
