@@ -187,9 +187,6 @@ def low_thresholds(plan: Plan) -> dict[str, int]:
 
 def settings_of(plan: Plan) -> SystemSettings:
     """Returns the settings that the servers get: the user's, with the plan's speedup and low thresholds applied."""
-    if isinstance(own := own_settings(plan), LabeledSettings):
-        table = plan.kubernetes
-        return CompletedSettings(own.detect_s, table.leader_label, table.leader_lease, plan.deadlines.convergence_s)
     return msgspec.structs.replace(timeouts.divided(own_settings(plan), plan.time.speedup), **low_thresholds(plan))
 
 
@@ -199,7 +196,12 @@ def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     Its services include the applications that have a command.
     """
     ensemble = ensemble or ensemble_of(plan)
-    system = mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
+    if isinstance(own := own_settings(plan), LabeledSettings):
+        table = plan.kubernetes
+        settings = CompletedSettings(own.detect_s, table.leader_label, table.leader_lease, plan.deadlines.convergence_s)
+        system = registry.create(plan.system, settings, ensemble)
+    else:
+        system = mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
     if plan.kubernetes.enabled:
         system = InPods(system, ensemble, plan.kubernetes.coordinator_hosts, plan.kubernetes.coordinator_hosts)
     return with_applications(system, plan.applications or (), ensemble, {} if plan.kubernetes.enabled else None)

@@ -55,5 +55,8 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+          readinessProbe:
+            httpGet: {scheme: HTTPS, path: /healthz, port: 10259}
+            periodSeconds: 2
           volumeMounts:
             - {name: config, mountPath: /config}
