@@ -1,0 +1,197 @@
+"""A run installs only into its own namespace, explains why a system does not start, and removes what it created."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness import UsageError, masking
+from onethrone.harness.kubernetes import install, startup
+from onethrone.harness.kubernetes.kubectl import Object
+from onethrone.harness.plan.kubernetes import KubernetesPlan
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.terminal.progress import Progress
+from tests.kubernetes_cluster.test_fixture import idle_pod
+from tests.support.kubernetes_cluster import Cluster
+
+pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600), pytest.mark.usefixtures("cluster")]
+
+PASSWORD = "open-sesame-7731"
+SECRET = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}, "stringData": {"password": PASSWORD}}
+USES_SECRET = {"envFrom": [{"secretRef": {"name": "db"}}]}
+SLOW_INJECTOR = """
+import signal, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+print("started", flush=True)
+signal.sigwait([signal.SIGTERM])
+time.sleep(2)
+print("healed", flush=True)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(startup, "_PATIENCE_S", dict.fromkeys(("image", "container", "node"), 0.0))
+    monkeypatch.setattr(startup, "SETTLE_S", 1.0)
+    monkeypatch.setattr(startup, "READY_S", 1.0)
+    monkeypatch.setattr(masking, "_masks", [masking.Mask(())])
+
+
+@pytest.fixture
+def existing_role(namespace: Cluster) -> Iterator[str]:
+    """The name of a ClusterRole of the user's, which must still be the same after the test."""
+    name = namespace.namespace_name
+    namespace.create(role(name, {"owner": "user"}))
+    before = namespace.get(f"clusterrole/{name}")
+    yield name
+    after = namespace.get(f"clusterrole/{name}")
+    namespace.kubectl("delete", f"clusterrole/{name}")
+    assert after == before
+
+
+def role(name: str, annotations: Object | None = None) -> Object:
+    metadata = {"name": name, "annotations": annotations}
+    return {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": metadata}
+
+
+def member(container: Object | None = None, node: str = "n1", **metadata: str) -> Object:
+    pod = idle_pod("db", container or {}, nodeSelector={"kubernetes.io/hostname": node})
+    pod["metadata"] |= {"labels": {"app": "db"}, **metadata}
+    return pod
+
+
+def write(path: Path, *objects: Object) -> str:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("".join(f"---\n# an object\n{json.dumps(each, indent=1)}\n" for each in objects))
+    return str(path)
+
+
+def chart(folder: Path, *objects: Object) -> str:
+    write(folder / "Chart.yaml", {"apiVersion": "v2", "name": "db", "version": "1.0.0"})
+    write(folder / "templates/all.yaml", *objects)
+    return str(folder)
+
+
+def plan_with(context: str = "onethrone-test", members: str = "app=db", **keys: Any) -> Plan:
+    table = KubernetesPlan(context=context, allowed_context=context, members=members, **keys)
+    return Plan(seed=1, system="etcd", kubernetes=table)
+
+
+def refusal(plan: Plan) -> str:
+    with pytest.raises(UsageError) as raised, install.installed(plan, Progress(), ()):
+        pass
+    assert PASSWORD not in str(raised.value)
+    return str(raised.value)
+
+
+def remains(cluster: Cluster, resource: str) -> bool:
+    found = cluster.kubectl("get", resource, "--ignore-not-found", "--output=json")
+    return bool(found) and "deletionTimestamp" not in found
+
+
+def test_manifests_a_chart_and_a_command_are_confined_and_removed(
+    namespace: Cluster, existing_role: str, tmp_path: Path
+) -> None:
+    names = [f"{existing_role}-{source}" for source in ("file", "chart", "hook", "command")]
+    unready = member({"readinessProbe": {"tcpSocket": {"port": 1}}}, namespace=namespace.namespace_name)
+    templated, hook = member(name="{{ .Release.Name }}-{{ .Values.name }}"), {"helm.sh/hook": "pre-install"}
+    plan = plan_with(
+        manifests=(write(tmp_path / "db.yaml", unready, SECRET, role(existing_role), role(names[0])),),
+        chart=chart(tmp_path / "a", templated, role(names[1]), role(names[2], hook)),
+        values=(write(tmp_path / "values.yaml", {"name": "chosen"}),),
+        command=f"kubectl run third --image=lab.invalid/busybox --image-pull-policy=Never -- sleep 1h\n"
+        f"helm install other {chart(tmp_path / 'b', role(names[3]))}",
+    )
+    listing = "\n".join(install.describe(plan, ()))
+    assert all(f"ClusterRole/{name} (cluster-wide)" in listing for name in names[:3])
+    assert "PRIVILEGED" in listing
+    assert PASSWORD not in listing
+    with install.installed(plan, Progress(), ()) as run:
+        assert {pod["metadata"]["name"] for pod in run.kubectl.get("pods")["items"]} == {"db", "test-chosen", "third"}
+        assert not namespace.get("pods")["items"]
+        for name in names:
+            assert namespace.get(f"clusterrole/{name}")["metadata"]["ownerReferences"][0]["name"] == run.own.namespace
+    created = [f"ns/{run.own.namespace}", f"ns/{run.kubectl.namespace}", *(f"clusterrole/{name}" for name in names)]
+    assert [each for each in created if remains(namespace, each)] == []
+
+
+def test_a_custom_resource_is_installed_with_its_definition(namespace: Cluster, tmp_path: Path) -> None:
+    group = f"{namespace.namespace_name}.invalid"
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
+    spec = {"group": group, "scope": "Namespaced", "names": {"kind": "Db", "plural": "dbs"}, "versions": [version]}
+    crd: Object = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "spec": spec}
+    custom = {"apiVersion": f"{group}/v1", "kind": "Db", "metadata": {"name": "db"}}
+    plan = plan_with(manifests=(write(tmp_path / "db.yaml", custom),), chart=chart(tmp_path / "chart", member()))
+    assert "the cluster has no kind Db" in refusal(plan)
+    write(tmp_path / "chart/crds/db.yaml", crd | {"metadata": {"name": f"dbs.{group}"}})
+    with install.installed(plan, Progress(), ()) as run:
+        assert "belongs to another run" in refusal(plan)
+        assert run.kubectl.get(f"dbs.{group}/db")
+    assert not remains(namespace, f"crd/dbs.{group}")
+
+
+def test_a_chart_cannot_leave_its_namespace_or_replace_an_object(existing_role: str, tmp_path: Path) -> None:
+    assert "Pod/db outside" in refusal(plan_with(chart=chart(tmp_path, member(namespace=existing_role))))
+    hook = role(existing_role, {"helm.sh/hook": "pre-install"})
+    assert "would replace the existing" in refusal(plan_with(chart=chart(tmp_path, hook)))
+
+
+def test_keep_leaves_the_system_but_no_privileged_pod(cluster: Cluster, tmp_path: Path) -> None:
+    plan = plan_with(manifests=(write(tmp_path / "db.yaml", member()),))
+    with install.installed(plan, Progress(), (), keep=True) as run:
+        assert list(run.agents) == ["n1"]
+    metadata = cluster.get(f"ns/{run.kubectl.namespace}")["metadata"]
+    cluster.kubectl("delete", f"ns/{run.kubectl.namespace}", "--wait=false")
+    assert not metadata.keys() & {"ownerReferences", "deletionTimestamp"}
+    assert not run.own.get("pods")["items"]
+
+
+def test_an_attached_run_is_exclusive_and_its_agent_waits_for_injectors(namespace: Cluster) -> None:
+    namespace.create(SECRET, member(USES_SECRET))
+    plan = plan_with(namespace=namespace.namespace_name)
+    with install.installed(plan, Progress(), ["app"]) as run:
+        assert masking.has_secret(PASSWORD.encode())
+        assert "another run is already testing" in refusal(plan)
+        argv = run.own.argv("exec", run.agents["n1"], "--", "unshare", "--mount", "python3", "-c", SLOW_INJECTOR)
+        injector = subprocess.Popen([*argv, "onethrone-injector.pyz", "serve"], stdout=subprocess.PIPE)
+        assert injector.stdout is not None
+        assert injector.stdout.readline() == b"started\n"
+    assert injector.communicate(timeout=60)[0] == b"healed\n"
+    [pod] = namespace.get("pods")["items"]
+    assert pod["status"]["containerStatuses"][0]["restartCount"] == 0
+
+
+@pytest.mark.parametrize(
+    ("pod", "keys", "expected"),
+    [
+        (member({"image": "lab.invalid/missing"}), {}, "lab.invalid/missing"),
+        (member(), {"image": "lab.invalid/missing"}, "kind load docker-image"),
+        (member({"args": ["sh", "-c", "echo wrong $password; exit 3"], **USES_SECRET}), {}, "wrong ****"),
+        (member(node="n9"), {}, "Unschedulable: 0/3 nodes"),
+        (member(), {"members": "app=typo"}, 'no pod matches the selector "app=typo"'),
+        (member(), {"command": "echo oops; exit 4"}, "exit code 4:\n  oops"),
+        (member(), {"context": "typo"}, "cannot use the context typo"),
+        ({"stringData": {"password": PASSWORD}}, {}, "cannot read the manifests"),
+    ],
+    ids=["image", "own-image", "crash", "node", "selector", "command", "context", "kind"],
+)
+def test_a_failed_installation_says_why(pod: Object, keys: Object, expected: str, tmp_path: Path) -> None:
+    assert expected in refusal(plan_with(manifests=(write(tmp_path / "db.yaml", SECRET, pod),), **keys))
+
+
+def test_missing_permissions_are_listed_together(
+    namespace: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    namespace.kubectl("create", "role", "reader", "--verb=get,list", "--resource=pods")
+    namespace.kubectl("create", "rolebinding", "reader", "--role=reader", "--user=guest")
+    config = json.loads(namespace.kubectl("config", "view", "--flatten", "--minify", "--output=json"))
+    config["users"][0]["user"]["as"] = "guest"
+    monkeypatch.setenv("KUBECONFIG", write(tmp_path / "kubeconfig", config))
+    message = refusal(plan_with(namespace=namespace.namespace_name))
+    assert f"\n  watch, delete: pods in the namespace {namespace.namespace_name}" in message
+    assert "create: pods/exec" in message
