@@ -25,7 +25,6 @@ from onethrone.harness.kubernetes.fresh_namespace import FreshNamespace
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.manifests import rendered
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs import consent
 from onethrone.harness.terminal.progress import Progress
 
 __all__ = ["Installed", "describe", "installed", "rendered"]
@@ -65,7 +64,6 @@ def installed(
     Raises:
         UsageError: The cluster cannot be used, or the system does not start.
     """
-    consent.check_plan(plan)
     kubectl, own = _namespaces(plan, f"onethrone-{secrets.token_hex(4)}")
     installation = preflight.check(plan.kubernetes, kubectl, own)
     is_fresh = not plan.kubernetes.namespace

@@ -39,6 +39,7 @@ class StartupWait:
         self._kubectl, self._plan, self._what = kubectl, plan, what
         self._started_at = self._changed_at = time.monotonic()
         self._state: object = None
+        # An entry is never removed, because a crashing container looks healthy for a moment after each restart.
         self._problem_since: dict[tuple[str, str], float] = {}
 
     def unchanged_s(self, state: object) -> float:
@@ -49,13 +50,11 @@ class StartupWait:
 
     def pause(self, watched: Sequence[Object]) -> None:
         """Sleeps until the next poll. Raises UsageError if one of these pods is stuck, or the time is up."""
-        now, before = time.monotonic(), self._problem_since
-        self._problem_since = {}
+        now = time.monotonic()
         for pod in watched:
             for problem, container, message in problems(pod):
                 key = (pod["metadata"]["uid"], problem)
-                self._problem_since[key] = before.get(key, now)
-                if now - self._problem_since[key] >= _PATIENCE_S[problem]:
+                if now - self._problem_since.setdefault(key, now) >= _PATIENCE_S[problem]:
                     raise self._stuck(pod, problem, container, message)
         if now - self._started_at > START_S:
             raise self.error(f"timed out after {START_S:g} s waiting for {self._what}", _REMEDIES["container"])

@@ -27,8 +27,8 @@ FAULTS = {"etcd-0": "partition", "etcd-1": "pause", "etcd-2": "kill"}
 
 def injected(folder: Path) -> set[str]:
     """Returns the operations that the nemesis has completed so far."""
-    lines = [line for path in folder.glob("results/*/2*/history.jsonl") for line in path.read_text().split("\n")[:-1]]
-    return {op["f"] for op in map(json.loads, lines) if op["process"] == "nemesis" and op["type"] != "invoke"}
+    lines = [line for path in folder.glob("results/**/history.jsonl") for line in path.read_text().split("\n")[:-1]]
+    return {op["f"] for op in map(json.loads, lines) if op["process"] == "nemesis" and op["type"] == "ok"}
 
 
 def kill_during_faults(folder: Path, source: str) -> str:
@@ -41,7 +41,7 @@ def kill_during_faults(folder: Path, source: str) -> str:
     output = folder / "output"
     with output.open("w") as file, subprocess.Popen(argv, cwd=folder, stderr=file, start_new_session=True) as run:
         try:
-            wait_for(lambda: run.poll() is not None or len(injected(folder)) >= len(FAULTS), "faults", WAIT_S)
+            wait_for(lambda: run.poll() is not None or injected(folder) >= set(FAULTS.values()), "faults", WAIT_S)
             assert run.poll() is None, output.read_text()
         finally:
             with contextlib.suppress(ProcessLookupError):
@@ -84,7 +84,7 @@ def firewall_rules(namespace: Cluster, pod: str) -> bytes:
 
 def test_attached_pods_recover(namespace: Cluster, tmp_path: Path) -> None:
     # Without liveness probes, only Onethrone can end the pause.
-    manifests = re.sub(r"livenessProbe:", "startupProbe:", ETCD.read_text())
+    manifests = ETCD.read_text().replace("livenessProbe:", "startupProbe:")
     namespace.kubectl("create", "--filename=-", stdin=manifests)
     wait_until_ready(namespace, *FAULTS)
     agents = kill_during_faults(tmp_path, f'namespace = "{namespace.namespace_name}"')
@@ -93,4 +93,5 @@ def test_attached_pods_recover(namespace: Cluster, tmp_path: Path) -> None:
     wait_until_ready(namespace, *FAULTS)
     assert [firewall_rules(namespace, pod) for pod in FAULTS] == [b"", b"", b""]
     restarts = [pod["status"]["containerStatuses"][0]["restartCount"] for pod in namespace.get("pods")["items"]]
+    assert restarts[1] == 0, "the paused server must have been resumed"
     assert restarts[2] > 0
