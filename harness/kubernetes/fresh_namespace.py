@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.kubernetes import manifests, pods, secret_values, startup
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.own_pods import RUN_LABEL, references_to
-from onethrone.harness.kubernetes.preflight import Installation
+from onethrone.harness.kubernetes.preflight import UserObjects
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.terminal.progress import Progress
 
@@ -35,7 +35,7 @@ class FreshNamespace:
 
     plan: KubernetesPlan
     kubectl: Kubectl
-    installation: Installation
+    installation: UserObjects
     owner: Object
     keep: bool
     resources: set[str] = field(default_factory=set)

@@ -122,10 +122,13 @@ def _parse(where: str, source: str, stdin: bytes = b"") -> list[Object]:
 
 def from_json(output: bytes) -> list[Object]:
     """Parses the output of `kubectl --output=json`, which is a list or any number of objects."""
-    documents = json.loads(b"[%s]" % output.replace(b"\n}\n{", b"},{"))
-    return [
-        each for document in documents for each in (document["items"] if document["kind"] == "List" else [document])
-    ]
+    objects = []
+    for document in json.loads(b"[%s]" % output.replace(b"\n}\n{", b"},{")):
+        if document["kind"] == "List":
+            objects += document["items"]
+        else:
+            objects.append(document)
+    return objects
 
 
 def send(kubectl: Kubectl, verb: str, objects: Sequence[Object], *options: str) -> list[Object]:

@@ -13,7 +13,7 @@ from onethrone.harness.plan.kubernetes import KubernetesPlan
 
 
 @dataclass(frozen=True)
-class Installation:
+class UserObjects:
     """The user's objects that a run will create, from the manifests (`files`) and from the `chart`."""
 
     files: list[Object]
@@ -31,7 +31,7 @@ class Installation:
         return list(filter(self.types.is_cluster_wide, self.objects))
 
 
-def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> Installation:
+def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> UserObjects:
     """Returns what the plan installs. Raises UsageError if the context, the files or the permissions rule out a run."""
     try:
         kubectl.run("get", "--raw=/version", "--request-timeout=20s")
@@ -43,7 +43,7 @@ def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> Installation:
         ) from None
     files, chart = manifests.of_files(plan, kubectl.namespace), manifests.of_chart(plan, kubectl.namespace)
     secret_values.hide([*files, *chart])
-    installation = Installation(files, chart, manifests.ResourceTypes(kubectl, [*files, *chart]))
+    installation = UserObjects(files, chart, manifests.ResourceTypes(kubectl, [*files, *chart]))
     for each in chart:
         is_elsewhere = each["metadata"].get("namespace") not in (None, "", kubectl.namespace)
         if each["kind"] == "Namespace" or (is_elsewhere and not installation.types.is_cluster_wide(each)):
@@ -60,7 +60,7 @@ def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> Installation:
 
 
 def _permissions(
-    plan: KubernetesPlan, installation: Installation, tested: str, own: str
+    plan: KubernetesPlan, installation: UserObjects, tested: str, own: str
 ) -> Iterator[tuple[str, str, str, str]]:
     """Yields the permissions that a run needs, as (verbs, resource, namespace or "", object name or "")."""
     yield "create get list patch delete", "namespaces", "", ""

@@ -34,7 +34,9 @@ def injected(folder: Path) -> set[str]:
 def kill_during_faults(folder: Path, source: str) -> str:
     """Starts a run, kills it while all FAULTS are active, and returns the namespace of its agents."""
     (folder / "plan.toml").write_text(f'system = "etcd"\n[kubernetes]\nmembers = "app=etcd"\n{source}\n')
-    faults = [f'[[fault]]\ntype = "{name}"\ntargets = "{pod}"\nat = "1s"\nfor = "600s"' for pod, name in FAULTS.items()]
+    faults = [
+        f'[[fault]]\ntype = "{name}"\ntargets = "host:{pod}"\nat = "1s"\nfor = "600s"' for pod, name in FAULTS.items()
+    ]
     (folder / "faults.toml").write_text("\n".join(faults))
     argv = [sys.executable, "-m", "onethrone", "run", "-v", "--plan=plan.toml", "--schedule=faults.toml"]
     argv.append("--allow-context=onethrone-test")
