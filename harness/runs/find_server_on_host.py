@@ -157,6 +157,8 @@ def describe_pod(command: list[str]) -> dict[str, Any]:
     return {
         "what": "the pod's container",
         "pid": next(listeners, int(first_pid)),
+        # Not only the server's descendants: PostgreSQL detaches from Patroni, and the first process adopts it.
+        "listens": listening_ports(int(first_pid)),
         "find": [*command, "pid"],
         "start": None,
         "hold": None,
@@ -259,7 +261,7 @@ def find(request: dict[str, str]) -> dict[str, Any]:
         facts["log"], facts["backlog"] = ["tail", "-n", "0", "-F", log], ["tail", "-c", "1000000", log]
     if not facts["log"]:
         raise ServerNotFound("the location of the server's log is unknown (set `log` under [attach])")
-    return {**facts, "argv": argv, "listens": listening_ports(pid)}
+    return {"listens": listening_ports(pid), **facts, "argv": argv}
 
 
 def main(request: str) -> None:

@@ -47,6 +47,10 @@ from onethrone.nemesis.pod_faults import UNSUPPORTED_ON_EXTERNAL, PodTraits
 
 WHERE = "[attach]"
 """The `where` of errors about servers that are already running."""
+ACCESS_ADVICE = (
+    "Onethrone needs a port without TLS, which may be on 127.0.0.1, and finds passwords only in the environment and "
+    "the configuration of the server's container."
+)
 LOG = "server.log"
 LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
@@ -332,8 +336,7 @@ class ClientsLockedOut(UsageError):
             f"Onethrone's clients cannot write: {why}",
             where="[kubernetes]",
             remedy=Message(
-                "The clients need a port without TLS, and find passwords only in the server container's environment "
-                "and configuration. To test failovers without checking for lost writes, use ",
+                f"{ACCESS_ADVICE} To test failovers without checking for lost writes, use ",
                 Option("workload"),
                 " none.",
             ),

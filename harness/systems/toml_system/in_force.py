@@ -37,7 +37,7 @@ from onethrone.harness import HostError, UsageError
 from onethrone.harness.formats.toml import Document
 from onethrone.harness.process import signals
 from onethrone.harness.systems import oldest_releases, timeouts
-from onethrone.harness.systems.attached import WHERE, ClientsLockedOut, RunningServer, Script
+from onethrone.harness.systems.attached import ACCESS_ADVICE, WHERE, ClientsLockedOut, RunningServer, Script
 from onethrone.harness.systems.interface import Port
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.toml_system import programs
@@ -276,6 +276,7 @@ def read_attached_settings(file: SystemFile, servers: Mapping[str, RunningServer
         )
         return AssumedTable(ports=file.ports, notes=notes)
     answers = ask(file, hosts)
+    in_pods = any(server.in_pod for server in servers.values())
     assumed = combine_answers(file, answers, {host: answer.names for host, answer in answers.items()})
     problems = [
         f"{host} is not a voting member, so leave it out"
@@ -294,10 +295,12 @@ def read_attached_settings(file: SystemFile, servers: Mapping[str, RunningServer
             "Alternatively, copy the system file with `onethrone system init --from NAME`, remove [in_force], and "
             "enter the servers' settings in [settings]."
         )
+        if assumed.unreadable and in_pods:
+            remedy = f"{ACCESS_ADVICE} {remedy}"
         raise UsageError(problem, where=WHERE, remedy=f"Fix this and try again. {remedy}")
     if assumed.no_clients and any(server.gets_clients for server in servers.values()):
         raise ClientsLockedOut(assumed.no_clients)
-    if any(server.in_pod for server in servers.values()):  # the caller finds the pods behind these names
+    if in_pods:  # the caller finds the pods behind these names
         endpoints = {endpoint for answer in answers.values() for endpoint in answer.coordinators}
         names = {printable(match[1] if (match := _WITH_PORT.fullmatch(one)) else one) for one in endpoints}
         assumed = msgspec.structs.replace(assumed, coordinators=(*assumed.coordinators, *sorted(names)))
