@@ -49,7 +49,7 @@ def test_a_server_that_crashes_by_itself_fails_the_run_with_its_exit_code(tmp_pa
     run = run_plan(VARIANTS / "etcd-crash/plan.toml", tmp_path, schedule="unrelated-pause.toml")
     (crash,) = run.violations
     assert list(crash.servers) == ["etcd-1"]
-    assert "code 42" in crash.message
+    assert "exited with status 42" in crash.message
 
 
 @pytest.mark.usefixtures("kv_image")
