@@ -1,3 +1,4 @@
+# Only the first Service names its pod. Partitions must also hold through Services that Onethrone cannot match to a pod.
 apiVersion: v1
 kind: Service
 metadata: {name: peer-etcd-0}
@@ -11,7 +12,7 @@ kind: Service
 metadata: {name: peer-etcd-1}
 spec:
   publishNotReadyAddresses: true
-  selector: {statefulset.kubernetes.io/pod-name: etcd-1}
+  selector: {app: etcd, apps.kubernetes.io/pod-index: "1"}
   ports: [{port: 2380}]
 ---
 apiVersion: v1
@@ -19,5 +20,5 @@ kind: Service
 metadata: {name: peer-etcd-2}
 spec:
   publishNotReadyAddresses: true
-  selector: {statefulset.kubernetes.io/pod-name: etcd-2}
+  selector: {app: etcd, apps.kubernetes.io/pod-index: "2"}
   ports: [{port: 2380}]
