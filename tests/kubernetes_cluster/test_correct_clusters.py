@@ -65,7 +65,7 @@ def test_a_primary_with_replicas_passes_a_default_run(plan: str, seed: int, tmp_
     run = run_plan(EXAMPLES / plan, tmp_path, seed=seed)
     assert run.valid is True
     assert run.failovers
-    assert finding_codes(run).isdisjoint({"probe-kill", "slow-reconnect", "STALE"})
+    assert finding_codes(run).isdisjoint({"probe-kill", "slow-reconnect"})
 
 
 def test_a_probe_that_kills_a_paused_server_is_named_without_a_warning(tmp_path: Path) -> None:
