@@ -427,11 +427,13 @@ def _changed_address(occurrence: Occurrence) -> bool:
 
 
 def _replacements(occurrence: Occurrence) -> dict[str, int]:
-    """Maps each member that a scenario took down, by deleting its pod, to when its server started again, in ns."""
+    """Maps each member that a scenario took down, by deleting its pod, to when its new container started, in ns."""
     starts: dict[str, int] = {}
-    for op in occurrence.during(occurrence.table.ops("started")):
+    for op in occurrence.during(occurrence.table.ops("kubelet")):
+        if op.value.event != "started":
+            continue
         for absence in occurrence.absences:
-            if absence.how == "down" and absence.host == op.process and absence.since < op.time:
+            if absence.how == "down" and absence.host == op.value.host and absence.fault.since < op.time:
                 starts.setdefault(absence.host, op.time)
     return starts
 

@@ -54,6 +54,7 @@ def deleted_in_partition(script: ScenarioScript) -> None:
         script.converge()
     script.stop(deletion)
     _observe(script)
+    script.sleep(seconds=script.context.settle_s)  # the wait ends when an isolated container runs, before it has booted
 
 
 @scenario(Sign.ALL_PODS_REPLACED, among=Among.PODS)

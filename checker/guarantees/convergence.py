@@ -287,6 +287,8 @@ def _interventions(table: Table, view: View) -> Intervals:
 def boots(table: Table, host: str) -> Iterator[Intervals]:
     """Yields, for each boot of a host's server, the times that count against the boot deadline."""
     explained = table.when(*ON_HOSTS, "unknown", "outsider", of=host).sure | dns.boot_delays(table, host)
+    if table.run.kubernetes:  # a new pod may wait for the API server or its peers before it starts the server
+        explained |= table.when("drops", of=host).sure
     for span in table.when("booting", of=host).recorded.within(table.started_at, table.stopping_at):
         yield Intervals(explained.gaps(*span)) - _gave_up(table, host)
 

@@ -202,3 +202,15 @@ def test_peers_may_cache_the_address_of_a_deleted_pod(
     builder.state("n1", at=50.2)
     builder.follow("n1", "n2", 2, follows_at)
     assert checked(builder, tmp_path).valid is is_valid
+
+
+@pytest.mark.parametrize("is_isolated", [True, False])
+def test_a_pod_need_not_finish_booting_while_it_is_isolated(tmp_path: Path, is_isolated: bool) -> None:
+    builder = cluster()
+    builder.fault("f3", "delete-pod", [{"down": ["n1"]}], 10, 12, hosts=["n1"])
+    builder.fault("f4", "partition", partition("n1", "n2 n3"), 9, 119 if is_isolated else 11)
+    stops(builder, 10.01, "stop")
+    kubelet(builder, "started", 13)
+    builder.started("n1", 13.1)
+    builder.follow("n1", "n2", 2, 120)
+    assert any("boot deadline" in reason for reason in checked(builder, tmp_path).reasons) != is_isolated

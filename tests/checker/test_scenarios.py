@@ -109,7 +109,7 @@ def snapshot(builder: HistoryBuilder, hits: bool) -> None:
 def delete_pod(builder: HistoryBuilder, host: str, started: float) -> None:
     builder.fault(host, "delete-pod", [{"down": [host]}], 6, 7, scenario="it.1")
     builder.stopped(host, 6.01)
-    builder.started(host, started)
+    builder.add("controller", "info", "kubelet", {"host": host, "event": "started"}, at=started)
 
 
 def leader_pod_replaced(builder: HistoryBuilder, hits: bool) -> None:
