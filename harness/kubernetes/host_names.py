@@ -35,8 +35,7 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
         return _with_running_pods(plan, Kubectl(table.context, table.namespace))
     if plan.hosts.names and bool(table.coordinators) == bool(table.coordinator_hosts):
         return plan
-    can_render = table.is_allowed or not table.chart  # rendering a chart asks the cluster for its API versions
-    objects = install.rendered(table) if can_render else []
+    objects = install.rendered(table)
     secret_values.hide(objects)  # before the run saves another manifest that repeats one of these values
     members = declared_pods(objects, table.members)
     groups = [declared_pods(objects, selector) for selector in table.coordinators if selector != API_SERVER]

@@ -195,3 +195,9 @@ def test_missing_permissions_are_listed_together(
     message = refusal(plan_with(namespace=namespace.namespace_name))
     assert f"\n  watch, delete: pods in the namespace {namespace.namespace_name}" in message
     assert "create: pods/exec" in message
+
+
+def test_a_chart_is_listed_without_contacting_a_cluster_that_is_not_allowed(tmp_path: Path) -> None:
+    table = KubernetesPlan(context="unreachable", members="app=db", chart=chart(tmp_path, SECRET, role("reader")))
+    listing = "\n".join(install.describe(Plan(seed=1, system="etcd", kubernetes=table), ()))
+    assert "Secret/db\n  ClusterRole/reader (cluster-wide)" in listing

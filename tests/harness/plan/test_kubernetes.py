@@ -103,7 +103,7 @@ def test_commands_refuse_before_contacting_the_cluster(command: str, error: str)
     assert error in onethrone(*command.split(), "project/k8s.toml").expect(254).stderr
 
 
-@pytest.mark.parametrize("source", ['namespace = "shop"', 'chart = "repo/etcd"', 'command = "exit 1"'])
+@pytest.mark.parametrize("source", ['namespace = "shop"', 'command = "exit 1"'])
 def test_a_dry_run_without_consent_does_not_contact_the_cluster(source: str) -> None:
     Path("k8s.toml").write_text(f'system = "etcd"\n[kubernetes]\ncontext = "mine"\nmembers = "a=b"\n{source}')
     assert "assumes three members" in onethrone("run", "--plan", "k8s.toml", "--dry-run").expect(0).stderr
