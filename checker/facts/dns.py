@@ -169,7 +169,8 @@ def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list
     during = [one for one in fault_times(table.root) if one.since <= until and one.over >= since]
     by_fault: dict[str, dict[str, Any]] = {}
     for one in sorted(during, key=lambda one: (one.is_cached, -one.until)):
-        if one.concerns(hosts):
+        # We see no lookups in pods, whose peers may not use DNS at all. So a cache is allowed for, but never blamed.
+        if one.concerns(hosts) and one.fault.f != "delete-pod":
             by_fault.setdefault(one.fault.name, one.fields(hosts))
     return list(by_fault.values())
 

@@ -201,7 +201,9 @@ def test_peers_may_cache_the_address_of_a_deleted_pod(
     builder.started("n1", 50.1)
     builder.state("n1", at=50.2)
     builder.follow("n1", "n2", 2, follows_at)
-    assert checked(builder, tmp_path).valid is is_valid
+    verdict = checked(builder, tmp_path)
+    assert verdict.valid is is_valid
+    assert "cached" not in verdict.summary
 
 
 @pytest.mark.parametrize("is_isolated", [True, False])
