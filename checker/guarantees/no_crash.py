@@ -452,7 +452,15 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
     last, healed_at = failed[0], _healed_at(table)
     conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
     is_backing_off = table.when("restarting", of=host).may.overlapping(table.stopping_at - table.run.boot_ns, FOREVER)
-    if is_backing_off and len(failed) > 1 and healed_at < FOREVER and kubelet.keeps_exiting(table, host):
+    # A server that has not yet installed its handler for SIGTERM may exit with an error when a probe kills it.
+    may_be_probe = any(op.value.probe and op.time > healed_at for op in kubelet.ops_of(table, host, "exited")[-1:])
+    if (
+        is_backing_off
+        and not may_be_probe
+        and len(failed) > 1
+        and healed_at < FOREVER
+        and kubelet.keeps_exiting(table, host)
+    ):
         # In a fast crash loop, the kubelet removes some containers before we can read their status or their log.
         best_known = max(failed, key=lambda op: (bool(op.value.last_lines), op.value.code is not None))
         return _report_violation(table, findings, CANNOT_START, best_known, conclusion)

@@ -242,7 +242,10 @@ class KubeletLog:
             has_all_events = self._event_counts.get(uid, Counter()).total() < EVENT_BURST
         if stopped.asked or (stopped.is_failure and has_all_events):
             return None, None
+        ran_ns = self._moment(end["finishedAt"]).ns - self._moment(end.get("startedAt") or end["finishedAt"]).ns
         for probe in self._fatal_probes(pod):
+            if ran_ns / SECOND_NS + 1 < (probe.threshold - 1) * probe.period_s:
+                continue
             if before is None or after is None:
                 return probe, None
             if (failures := after[probe.name] - before[probe.name]) >= probe.threshold:

@@ -147,6 +147,13 @@ def test_failed_starts(tmp_path: Path, exits_at: list[int], comes_back: bool, ex
     assert codes(checked(builder, tmp_path)) == expected
 
 
+def test_exits_that_a_probe_may_have_caused_do_not_prove_that_a_server_cannot_start(tmp_path: Path) -> None:
+    builder = killed()
+    for at in (30, 60, 90):
+        exited(builder, at, 2, probe=LIVENESS, failures=3)
+    assert checked(builder, tmp_path).outcome == "inconclusive"
+
+
 @pytest.mark.parametrize(("held_until", "expected"), [(70, set()), (12, {"killed"})])
 def test_a_renewed_hold_is_ours(tmp_path: Path, held_until: float, expected: set[str]) -> None:
     builder = killed(held_until)

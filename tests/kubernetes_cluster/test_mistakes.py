@@ -34,6 +34,15 @@ def test_a_liveness_probe_that_needs_a_quorum_is_a_warning(schedule: str | None,
     assert "liveness probe (GET :2379/health" in report_text(run)
 
 
+def test_a_probe_kill_whose_event_the_kubelet_dropped_is_not_a_crash(tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / "etcd-hasty-probe/plan.toml", tmp_path, schedule="many-probe-kills.toml")
+    assert run.outcome == "warnings"
+    values = [op.value for op in run.ops() if op.f == "kubelet"]
+    announced = [value for value in values if value["event"] == "killing"]
+    counted = [value for value in values if value.get("failures")]
+    assert len(counted) > len(announced) > 0
+
+
 def test_data_on_an_empty_dir_fails_a_default_run(tmp_path: Path) -> None:
     run = run_plan(VARIANTS / "etcd-empty-dir/plan.toml", tmp_path)
     assert run.outcome == "failed"
