@@ -154,6 +154,14 @@ def test_exits_that_a_probe_may_have_caused_do_not_prove_that_a_server_cannot_st
     assert checked(builder, tmp_path).outcome == "inconclusive"
 
 
+def test_lost_writes_are_linked_to_a_pod_that_came_back_empty(tmp_path: Path) -> None:
+    builder = killed()
+    builder.create(6, at=9)
+    kubelet(builder, "replaced", 11, volumes={"/data": "emptyDir"})
+    returns(builder, 14)
+    assert "nothing in /data (emptyDir)" in str(explanation_of(builder.ops, checked(builder, tmp_path)))
+
+
 @pytest.mark.parametrize(("held_until", "expected"), [(70, set()), (12, {"killed"})])
 def test_a_renewed_hold_is_ours(tmp_path: Path, held_until: float, expected: set[str]) -> None:
     builder = killed(held_until)

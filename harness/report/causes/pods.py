@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from onethrone.checker import catalog
 from onethrone.checker.history import Op
 from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, in_quotes
@@ -12,6 +11,9 @@ from onethrone.nemesis.formatting import join_names
 _TEMPORARY_VOLUMES = {"emptyDir", "ephemeral"}
 _OF_ONE_SERVER = ("crash", "cannot-start", "not-following", "not-caught-up", "did-not-rejoin")
 """The codes of findings that only the loss of that server's own data can explain."""
+_NEED_DATA = ("durability", "linearizable", "leader-history")
+"""The guarantees that the loss of any server's data can break."""
+_APPLICATION_LOSS = "application-write-lost-by-cluster"
 
 
 def probe_kill(group: Group, violation: ViolationRecord, proof: list[Op]) -> Diagnosis:
@@ -59,9 +61,7 @@ def _may_explain(op: Op, violation: ViolationRecord) -> bool:
     """Returns True if the loss of this pod's data can lead to a finding of this type."""
     if violation.code in _OF_ONE_SERVER:
         return op.value.host in violation.servers
-    kind = catalog.violation_types().get(violation.code)
-    is_data_loss = violation.code == "application-write-lost-by-cluster" or bool(kind and kind.data_fault_rule)
-    return is_data_loss and not catalog.is_liveness(violation.guarantee)
+    return violation.guarantee in _NEED_DATA or violation.code in ("two-leaders", "epoch-reused", _APPLICATION_LOSS)
 
 
 def _describe_volumes(op: Op) -> str:
