@@ -8,6 +8,8 @@ A run on hosts can take minutes, so `harness.series.shrink_on_hosts.runner` trie
 4.  The last burst before each of the two violations, and then all faults before the first violation.
 5.  Each of these together with the membership changes before it, which determine the servers that its faults hit.
 
+On Kubernetes, each guess is first tried with the pod deletions before it, because a pod may have lost its data.
+
 A *burst* is a chain of overlapping faults. `condensed` then removes the idle time from a schedule.
 
 With a lease, time without a fault is not always idle. A candidate that has stopped renewing is still the only leader,
@@ -29,6 +31,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.series import goals
 from onethrone.harness.shrink.passes import replaced
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
+from onethrone.nemesis.pod_faults import DELETE_POD
 from onethrone.nemesis.schedule import Schedule
 
 GAP_S = 1.0
@@ -76,6 +79,7 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: st
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
     guesses.append(frozenset(before(first)))
     guesses = [variant for guess in filter(None, guesses) for variant in _with_earlier_changes(schedule, guess)]
+    guesses = [variant for guess in guesses for variant in (with_earlier_deletions(schedule, guess), guess)]
     codes = {violation.guarantee: violation.code for violation in reversed(verdict.worst_first)}
     return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))), frozenset(codes.values()))
 
@@ -89,6 +93,12 @@ def _with_earlier_changes(schedule: Schedule, ids: frozenset[str]) -> list[froze
     changes = (fault for fault in schedule.faults if FAULT_TYPES[fault.type].changes_members)
     whole = ids | {change.id for change in changes if change.at_s <= faults[-1].at_s}
     return [ids, whole] if len(schedule.only(faults).faults) == len(faults) else [whole]
+
+
+def with_earlier_deletions(schedule: Schedule, ids: frozenset[str]) -> frozenset[str]:
+    """Returns the ids of these faults, and of all pod deletions before the last of them."""
+    last_s = max(fault.at_s for fault in schedule.faults if fault.id in ids)
+    return ids | {fault.id for fault in schedule.faults if fault.type == DELETE_POD and fault.at_s <= last_s}
 
 
 def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:
