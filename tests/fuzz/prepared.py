@@ -161,6 +161,8 @@ def _harmless(folder: Path) -> Iterator[None]:
             ("onethrone.harness.hosts.provision.lab.end", started),
             ("onethrone.harness.hosts.provision.lab.running", list),
             ("onethrone.harness.hosts.ssh.remote.Remote.__init__", started),
+            ("onethrone.harness.kubernetes.kubectl.Kubectl.run", started),
+            ("onethrone.harness.kubernetes.manifests.of_chart", started),
             ("onethrone.harness.series.bisect.versions._output", started),
             ("onethrone.harness.systems.packages.conda._solver", started),
             ("onethrone.harness.systems.packages.pypi._pip", started),

@@ -293,6 +293,9 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
     """A new key is distrusted.  If it is plain data, list it in `trust`, or untrusted runs with it need --trust."""
     keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
     assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {
+        *(f"kubernetes.{key}" for key in ("manifests", "chart", "release", "values", "command", "directory", "image")),
+        *(f"kubernetes.{key}" for key in ("namespace", "members", "container", "coordinators", "coordinator_hosts")),
+        *("kubernetes.leader_label", "kubernetes.leader_lease"),
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
         *("hosts.ssh_config", "hosts.power_command", "hosts.directory", "guarantees", "workload.client"),
         *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
+from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results import folder as folders
@@ -25,7 +26,7 @@ from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series import runner
 from onethrone.harness.series.shrink_on_hosts import runner as on_hosts
 from onethrone.harness.series.shrink_on_hosts.runner import Effort, shrink_on_hosts
-from onethrone.harness.series.shrink_on_hosts.suspects import Suspects, condensed, find_suspects
+from onethrone.harness.series.shrink_on_hosts.suspects import Suspects, condensed, find_suspects, with_earlier_deletions
 from onethrone.harness.shrink import NotReproduced
 from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
@@ -299,6 +300,12 @@ def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
     assert guesses
     assert all(guess <= before for guess in guesses[:1])
     assert len(guesses[0]) < len(whole.faults)
+
+
+def test_only_earlier_pod_deletions_are_added_to_a_guess() -> None:
+    types = ("delete-pod", "kill", "pause", "delete-pod")
+    faults = [{"type": name, "targets": "leader", "at_s": 5 * at, "for_s": 1} for at, name in enumerate(types, 1)]
+    assert with_earlier_deletions(written_schedule.complete(faults, 3, 0), frozenset({"f3"})) == {"f1", "f3"}
 
 
 def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
