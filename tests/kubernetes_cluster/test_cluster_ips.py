@@ -55,7 +55,7 @@ def received_during(fault: str, history: Path, namespace: Cluster) -> tuple[Op, 
         return [op for op in steps if (op.value["fault"], op.value["step"]) == (fault, step)]
 
     (start,) = wait_for(lambda: history.exists() and ops("start", "ok"), f"{fault} is active", WAIT_S)
-    samples = []
+    samples: list[Packets] = []
     while not ops("stop", "invoke"):
         assert len(samples) < WAIT_S, f"{fault} does not end"
         samples.append(received(namespace))
