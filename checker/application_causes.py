@@ -50,7 +50,8 @@ def blame(table: Table, application: TestedApplication, wait: DutyWait) -> Respo
     """
     name, used, automatic = application.via, rules.proxies(table, application), rules.automatic_client(table)
     if table.run.applications[name].behind_service:
-        return Responsibility(f"The history does not show whether the cause is in {name} or in a Service that it uses")
+        others = "a Service" if writes.acknowledgements(table) else "a Service or the cluster"
+        return Responsibility(f"The history does not show whether the cause is in {name}, or in {others}")
     if automatic and rules.route(table, automatic) <= rules.route(table, application):
         gaps = Intervals((outage.since, outage.until) for outage in rules.outages_of(table, automatic))
         has_worked = any(op.via and op.time < wait.since for op in writes.acknowledgements(table))

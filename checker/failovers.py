@@ -47,7 +47,7 @@ def stats(table: Table) -> dict[str, int]:
 
 def count_among_servers(table: Table) -> int:
     """Returns how often a verified fault took a group's leader away and a different server replaced it."""
-    if table.run.replication and table.run.replication.marker:
+    if marked_leaders.marker(table):
         return marked_leaders.count_failovers(table)
     healthy_leaders = leaders(table).combine(
         certain_majority(table), lambda hosts, majority: hosts & majority.hosts if majority else NOBODY

@@ -16,6 +16,11 @@ STALE_LABEL_ADVICE = (
 )
 
 
+def marker(table: Table) -> str | None:
+    """Returns a phrase such as "the label role=primary", or None if the run's servers report their own roles."""
+    return table.run.replication.marker if table.run.replication else None
+
+
 def count_failovers(table: Table) -> int:
     """Returns how often the label or Lease moved to another member while a fault affected the old leader.
 
@@ -31,7 +36,7 @@ def count_failovers(table: Table) -> int:
 
 def may_exit(table: Table) -> Intervals:
     """Returns when a server of an unknown system may exit on purpose, as most programs do when they lose a Lease."""
-    if not (table.run.replication and table.run.replication.marker):
+    if not marker(table):
         return NEVER
     return Intervals((fault.since, min(FOREVER, fault.until + table.run.convergence_ns)) for fault in table.faults)
 
@@ -59,7 +64,7 @@ def describe_stale_labels(table: Table, time: int) -> str | None:
     """Returns a clause that names the deposed leaders which still had the label at `time`, or None if none had."""
     reports = {host: table.report_at(host, time) for host in table.run.voters}
     stale = [host for host, report in reports.items() if report and report.f == "state" and report.value.stale_label]
-    if not stale or table.run.replication is None:
+    if not stale:
         return None
     leader = replicas.primaries(table).at(time)
-    return f"{join_with_and(stale)} still had {table.run.replication.marker} after {leader} had gained it"
+    return f"{join_with_and(stale)} still had {marker(table)} after {leader} had gained it"

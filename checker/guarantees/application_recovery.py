@@ -157,6 +157,8 @@ def _add_missed_deadline(
     finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
     if outage.is_over:
         finding.numbers["recovered_s"] = seconds(until - outage.since)
+    if marked_leaders.marker(table):
+        finding.numbers["marked_leader"] = 1
     if blame.is_application:
         finding.numbers["application_responsible"] = 1
     finding.advice = application_causes.advice(table, outage, wait, error)
@@ -177,6 +179,8 @@ def _describe_situation(table: Table, outage: Outage, wait: DutyWait) -> str:
     """Returns a clause such as "n2 accepted writes, and the old primary n1 refused connections"."""
     time, word = wait.overdue_at, table.run.words.leader
     serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'the cluster'} accepted writes"
+    if marker := marked_leaders.marker(table):  # nothing shows whether that leader worked
+        serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'a pod'} had {marker}"
     if not any(fault.effects for fault in table.faults_at(time)):
         return f"{serving} and all faults were healed"
     old = [host for host in rules.old_leaders(table, outage.since, time) if time in table.when("down", of=host).sure]
@@ -409,6 +413,8 @@ def _outage_impact(of: Phrases) -> str:
         return f"{client} could not write for {of.duration}, {although}"
     if "stale_label" in numbers:
         although = f"while both the old and the new {of.words.leader} had the {of.words.leader}'s label"
+    elif "marked_leader" in numbers:
+        although = f"although a pod was marked as the {of.words.leader}"
     symptom = "was down"
     if "failed_percent" in numbers:
         symptom = f"failed {numbers['failed_percent']}% of its requests"

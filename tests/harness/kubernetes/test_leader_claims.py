@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from onethrone.harness.kubernetes.leader_claims import LeaderClaims
-from onethrone.harness.runs.servers.leader_watch import holder_of
 from onethrone.harness.kubernetes.pods import Pod
+from onethrone.harness.runs.servers.leader_watch import holder_of
 
 
 @pytest.fixture
