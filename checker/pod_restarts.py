@@ -61,7 +61,7 @@ def check_probes(table: Table, findings: Findings) -> None:
             f"Make the {probe.name} probe ({probe.action}) check only the server's own process, and leave checks that "
             "need a quorum or a peer to the readiness probe. If it already does, raise its failureThreshold"
         )
-        findings.append(finding, ("presence",))
+        findings.append(finding, ["presence"])
 
 
 def reasons(table: Table) -> Iterator[Reason]:
