@@ -109,6 +109,8 @@ KINDS: dict[str, Callable[[], Path]] = {
     "live cluster": partial(unpack, "live-cluster"),
     "attached": attached,
     "attached, untrusted": attached,
+    "Kubernetes": partial(unpack, "kubernetes"),
+    "Kubernetes, untrusted": partial(unpack, "kubernetes"),
     "interrupted": partial(unpack, "interrupted"),
     "packed": packed,
     "campaign": partial(unpack, "campaign"),

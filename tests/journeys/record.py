@@ -231,6 +231,17 @@ def attached() -> None:
         _onethrone("run --plan plan.toml --faults kill --seed 1 --time-limit 20", 1, ATTACHED)
 
 
+def kubernetes() -> None:
+    """Needs `kubectl` and the test cluster of tests/kubernetes_cluster. All pods lose their data at once."""
+    manifests = HERE.parent / "kubernetes_cluster/variants/etcd-empty-dir"
+    plan = f"""system = "etcd"
+workload.rate_per_s = 4
+nemesis.scenarios = ["all-pods-deleted"]
+kubernetes = {{ manifests = ["{manifests}"], members = "app=etcd" }}
+"""
+    _onethrone("run --plan plan.toml --allow-context onethrone-test --seed 1 --time-limit 20", 1, plan)
+
+
 def campaign() -> None:
     """Until it has a passing run, which it compresses, and a failing one, which it shrinks."""
     folder = Path("results/latest")
@@ -274,6 +285,7 @@ RECORDINGS = {
         application,
         live_cluster,
         attached,
+        kubernetes,
         campaign,
         campaign_without_plan,
     )
