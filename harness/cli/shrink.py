@@ -294,10 +294,14 @@ def _missing_row(missing: list[str]) -> Row:
     return "Missing", ["This case shows only some of the original symptoms. It lacks:", *missing] if missing else []
 
 
-def _pytest(test: str) -> str:
-    """Returns the shell command that runs a test file, with a hint if pytest is not installed."""
+def _pytest(test: str, context: str = "") -> str:
+    """Returns the shell command that runs a test file, with a hint if pytest is not installed.
+
+    `context` is the Kubernetes context that the test needs, if any.
+    """
+    consent = f" --onethrone-allow-context={shlex.quote(context)}" if context else ""
     install = "" if find_spec("pytest") else " # install pytest in Onethrone's environment first: docs/install.md"
-    return f"pytest {shlex.quote(test)}{install}"
+    return f"pytest {shlex.quote(test)}{consent}{install}"
 
 
 def _conclude(
@@ -412,7 +416,8 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         others = f"cases that violate {join_with_and(list(cases))} are in {folder / CASES}" if cases else ""
         rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate)]
         rows += [_missing_row(missing), ("Also", others)]
-        again = _pytest(test) if test else f"onethrone run --schedule {shlex.quote(str(folder))}"
+        rerun = f"onethrone run --schedule {shlex.quote(str(folder))}"
+        again = _pytest(test, plan.kubernetes.context) if test else rerun
         if code := goals.warning_code(shrunk.guarantee):
             rows[0] = ("Occurs", rate)
             rows.append(("Test", f"only warns, unless you run it with --onethrone-fail-on {code}" if test else ""))
