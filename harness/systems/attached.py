@@ -54,7 +54,6 @@ ACCESS_ADVICE = (
 LOG = "server.log"
 LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
-_LIMIT_LOG = ("prlimit", f"--fsize={LOG_MAX}", "--")
 NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "restarts", "internals"})
 """The kinds of evidence that some guarantees need, but that an attached server's default log does not provide."""
 
@@ -253,7 +252,7 @@ class AttachedSystem:
         return dataclasses.replace(
             spec,
             command=dataclasses.replace(spec.command, argv=tuple(self._running[host].log)),
-            wrappers=[_LIMIT_LOG],
+            wrappers=[_log_limit()],
             unsupported_faults=self._unsupported_faults(host),
         )
 
@@ -267,7 +266,7 @@ class AttachedSystem:
             parser=server.parser,
             files=server.poller.files if server.poller else {},
             programs=server.poller.needed_programs if server.poller else (),
-            wrappers=[_LIMIT_LOG],
+            wrappers=[_log_limit()],
             logs=(LOG,),
             hostname="" if _is_address(name) else name,
             client_port=self._configured.client_ports.get(host, 0),
@@ -357,6 +356,11 @@ def with_unenforced(
                 name, "reported", by_name[name].deadline_s if name in by_name else 0.0, why=why
             )
     return tuple(by_name.values())
+
+
+def _log_limit() -> tuple[str, ...]:
+    """Returns the command prefix that keeps the copy of a log within `LOG_MAX`."""
+    return ("prlimit", f"--fsize={LOG_MAX}", "--")
 
 
 def _is_address(text: str) -> bool:

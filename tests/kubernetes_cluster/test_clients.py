@@ -26,6 +26,9 @@ SENTINEL = """until redis-cli -h db-0.db -a $SECRET info | grep -q connected_sla
 printf 'sentinel %s\\n' "resolve-hostnames yes" "monitor main db-0.db 6379 2" "auth-pass main $SECRET" \
     "down-after-milliseconds main 3000" "failover-timeout main 5000" >/data/sentinel.conf
 exec redis-sentinel /data/sentinel.conf"""
+ZOOKEEPER = """export ZOO_MY_ID=1${HOSTNAME#db-} ZOO_CFG_EXTRA=quorumListenOnAllIPs=true
+export ZOO_SERVERS="$(for n in 0 1 2; do echo "server.1$n=db-$n.db:2888:3888;2181"; done)"
+exec /docker-entrypoint.sh zkServer.sh start-foreground"""
 NATS = """exec nats-server -D -js -sd /data -m 8222 -n $HOSTNAME --user app --pass $SECRET --cluster_name db \
     --cluster nats://0.0.0.0:6222 --routes nats://db-0.db:6222,nats://db-1.db:6222,nats://db-2.db:6222"""
 
@@ -110,6 +113,12 @@ def test_nats_with_a_password_gets_a_stream_of_our_own(namespace: Cluster, tmp_p
     namespace.load(images.busybox().derive("nats", {"/usr/bin/nats-server": release.program(NatsSettings().version)}))
     start(namespace, "nats", {4222: NATS})
     run_with_writes(namespace, tmp_path, "nats")
+
+
+def test_zookeeper_may_name_its_peers_by_their_pods(namespace: Cluster, tmp_path: Path) -> None:
+    namespace.load(images.zookeeper())
+    start(namespace, "zookeeper", {2181: ZOOKEEPER})
+    assert run_with_writes(namespace, tmp_path, "zookeeper").failovers
 
 
 def test_sentinels_that_the_plan_leaves_out_are_named(
