@@ -12,7 +12,7 @@ after                            the allowance is
 `slow`                           the delay; as for `timeout` if one of the two tries may have given up
 `stale`                          `cache_s`
 a move, from the host's return   `cache_s`, even if the name followed at once or nobody looked it up
-the start of a replacement pod   `cache_s`, which includes the cache of the cluster's DNS
+a replacement pod's new address  `cache_s`, which includes the cache of the cluster's DNS
 ===============================  =======================================================================
 
 The rules:
@@ -99,11 +99,8 @@ class DnsFaultTime(NamedTuple):
 @derived
 def fault_times(table: Table) -> list[DnsFaultTime]:
     """Returns all periods in which DNS answers were wrong, whether in the resolver or only in caches."""
-    return [
-        one
-        for fault in table.faults
-        for one in (*_answers(fault, table.run), *_caches(fault, table.run), *_pod_caches(fault, table))
-    ]
+    of_faults = [one for fault in table.faults for one in (*_answers(fault, table.run), *_caches(fault, table.run))]
+    return [*of_faults, *_pod_caches(table)]
 
 
 def _answers(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
@@ -133,21 +130,16 @@ def _caches(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
         yield DnsFaultTime(fault, asks, moves[-1].lookups, back, back, over, is_cached=True)
 
 
-def _pod_caches(fault: RecordedFault, table: Table) -> Iterator[DnsFaultTime]:
-    """Yields the periods in which caches may still hold the address of a pod that the fault deleted.
+def _pod_caches(table: Table) -> Iterator[DnsFaultTime]:
+    """Yields the periods in which caches may still hold the address of a pod that was replaced.
 
-    The time counts from the start of the replacement, because the kubelet does not publish its address any earlier.
+    Each belongs to the latest fault, which deleted the pod or made an operator delete it.
     """
-    if fault.f != "delete-pod":
-        return
-    starts = [op for op in table.ops("kubelet") if op.value.event == "started"]
-    for fact, extent in fault.effects.items():
-        ends = [until for _, until in extent.sure if until < FOREVER]
-        if fact.kind == "down" and ends:
-            back = next((op.time for op in starts if op.value.host == fact.host and op.time >= ends[-1]), ends[-1])
-            asks = {asker: [fact.host] for asker in table.run.ensemble if asker != fact.host}
-            over = back + round(table.run.lookup_times.cache_s * 1e9)
-            yield DnsFaultTime(fault, asks, None, back, back, over, is_cached=True)
+    for op in (op for op in table.ops("kubelet") if op.value.event == "replaced"):
+        if earlier := [fault for fault in table.faults if fault.ops[0].time <= op.time]:
+            asks = {asker: [op.value.host] for asker in table.run.ensemble if asker != op.value.host}
+            over = op.latest + round(table.run.lookup_times.cache_s * 1e9)
+            yield DnsFaultTime(earlier[-1], asks, None, op.time, op.time, over, is_cached=True)
 
 
 @derived
@@ -170,7 +162,7 @@ def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list
     by_fault: dict[str, dict[str, Any]] = {}
     for one in sorted(during, key=lambda one: (one.is_cached, -one.until)):
         # We see no lookups in pods, whose peers may not use DNS at all. So a cache is allowed for, but never blamed.
-        if one.concerns(hosts) and one.fault.f != "delete-pod":
+        if one.concerns(hosts) and not table.run.kubernetes:
             by_fault.setdefault(one.fault.name, one.fields(hosts))
     return list(by_fault.values())
 

@@ -212,6 +212,8 @@ def test_peers_may_cache_the_address_of_a_deleted_pod(
     builder = cluster()
     builder.fault("f3", fault_type, [{"down": ["n1"]}], 10, 12, hosts=["n1"])
     stops(builder, 10.01, "kill")
+    if fault_type == "delete-pod":
+        kubelet(builder, "replaced", 50)
     kubelet(builder, "started", 50)
     builder.started("n1", 50.1)
     builder.state("n1", at=50.2)
