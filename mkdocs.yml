@@ -41,7 +41,7 @@ markdown_extensions:
 nav:
   - Home: index.md
   - questions.md
-  - Tutorials: [tutorial.md, compose.md, application-tutorial.md, lease-tutorial.md, writing-a-system.md, incident-tutorial.md]
+  - Tutorials: [tutorial.md, compose.md, kubernetes.md, application-tutorial.md, lease-tutorial.md, writing-a-system.md, incident-tutorial.md]
   - How-to guides:
       - install.md
       - running.md
