@@ -56,7 +56,7 @@ class FaultRouter:
         self._cluster = cluster
         self._installation = installation
         self._injectors = injectors
-        self.send_to_injectors = injectors.send_all
+        self.send_to_injectors: Callable[[Mapping[str, Request], float], dict[str, InjectorAnswer]] = injectors.send_all
         """Sends one step of a fault. On Kubernetes, this is replaced so that faults follow pods."""
         self._intake = intake
         self._monitor = monitor
