@@ -1,2 +1,2 @@
 # Lets you try a change to these manifests as a Kustomize overlay.
-resources: [patroni.yaml, orders.yaml]
+resources: [secret.yaml, patroni.yaml, orders.yaml]

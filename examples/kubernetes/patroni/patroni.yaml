@@ -29,13 +29,6 @@ spec:
   ports: [{port: 5432}]
 ---
 apiVersion: v1
-kind: Secret
-metadata: {name: pg}
-stringData:
-  PATRONI_SUPERUSER_PASSWORD: example-superuser-password
-  PATRONI_REPLICATION_PASSWORD: example-replication-password
----
-apiVersion: v1
 kind: ConfigMap
 metadata: {name: patroni}
 data:
