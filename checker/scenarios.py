@@ -9,6 +9,7 @@ The rules:
 1.  An occurrence hit its target (was *reached*) if the history has all the evidence (`checker.scenario_evidence`).
 2.  Only the occurrence's own verified faults count. If it has none, it missed.
 3.  Evidence that this version of Onethrone does not know counts as missing.
+4.  On Kubernetes, partitions outlast the liveness probe. So any scenario may also cover `long-partition`.
 
 Example: a voter is killed, and only restarts after the next leader was elected. That counts as tried, but not reached.
 """
@@ -26,6 +27,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.scenario_evidence import EVIDENCE_CHECKS, Occurrence
 
+_LONG_PARTITION = "long-partition"
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 53)]
 
 
@@ -72,6 +74,10 @@ def measure_reach(table: Table) -> dict[str, Reach]:
         if (name := label.rpartition(".")[0]) in scenarios:
             until = min((time for time in starts if time > faults[-1].since), default=table.last_time)
             scenarios[name] += _reach(table.written, faults, until, run.scenarios[name])
+            if run.kubernetes and name != _LONG_PARTITION and _LONG_PARTITION in scenarios:
+                as_long_partition = _reach(table.written, faults, until, run.scenarios[_LONG_PARTITION])
+                if as_long_partition.reached:
+                    scenarios[_LONG_PARTITION] += as_long_partition
     return scenarios | {name: Reach(impossible=why) for name, why in run.impossible_scenarios.items()}
 
 
@@ -116,7 +122,7 @@ def describe_briefly(scenarios: Mapping[str, Reach]) -> str:
     >>> describe_briefly({"stale-voter": Reach(3, 2), "long-partition": Reach()})
     'Covered 1 of 2 scenarios; no long partition was tested.'
     """
-    caveat = "; no long partition was tested" if "long-partition" in unreached(scenarios) else ""
+    caveat = "; no long partition was tested" if _LONG_PARTITION in unreached(scenarios) else ""
     return f"{_describe_count(scenarios)}{caveat}." if scenarios else ""
 
 

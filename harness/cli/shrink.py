@@ -394,7 +394,8 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
     guarantees, suspects = _what_was_violated(options, plan, schedule)
-    effort = Effort(options.tries, options.failures, options.budget, options.runs_max, options.jobs)
+    jobs = 1 if plan.kubernetes.enabled else options.jobs  # only hosts that we create can run in parallel
+    effort = Effort(options.tries, options.failures, options.budget, options.runs_max, jobs)
     progress = Progress(quiet=options.quiet)
     progress.announce(
         f"shrinking {plural(len(schedule.faults), 'fault')} on hosts, for up to {durations.text(options.budget)}"

@@ -282,6 +282,13 @@ def tests_clients_first(plan: Plan, system: System) -> bool:
     return bool(plan.applications) and not (plan.nemesis.faults or plan.nemesis.scenarios or system.profile().lease)
 
 
+def is_default_pod_run(plan: Plan) -> bool:
+    """Returns True for a run on Kubernetes that ends after its opening scenarios, usually long before its limit."""
+    nemesis = plan.nemesis
+    is_customized = plan.time.limit_s or nemesis.faults or nemesis.scenarios or nemesis.schedule
+    return plan.kubernetes.enabled and not is_customized
+
+
 def time_limit_s(plan: Plan, system: System) -> float:
     """Returns the length of a generated schedule in seconds: the plan's time limit, or else the system's default."""
     if plan.time.limit_s:

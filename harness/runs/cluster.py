@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from onethrone.checker.plural import plural
-from onethrone.harness import Message, Option, UnusableHosts, UsageError, joined
+from onethrone.harness import HostError, Message, Option, UnusableHosts, UsageError, joined
 from onethrone.harness.hosts import clock_permission, container_sysctls, privileges, reachability, static_addresses
 from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
@@ -43,6 +43,11 @@ from onethrone.nemesis.formatting import join_names
 
 LOGIN_S = 3.0
 """How long a busy machine may take for one SSH login, in seconds."""
+
+_POD_REMEDY = (
+    "Check that your nodes are Ready, that `kubectl exec` works, and that the image of Onethrone's pods was built by "
+    "`onethrone hosts images kubernetes`."
+)
 
 
 @dataclass(frozen=True)
@@ -122,11 +127,12 @@ def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Itera
 def _open_pods(plan: Plan, progress: Progress, keep: bool) -> Iterator[ConnectedHosts]:
     """Implements `open_cluster` on Kubernetes, where the API tells us the hosts' addresses."""
     services = tuple(service_hosts(plan, system_of(plan)).values())
-    with pod_hosts(plan, services, progress, keep=keep) as pods:
+    with pod_hosts(plan, services, progress, keep=keep) as pods, _without_ssh_advice(pods):
         progress.log(f"connecting to {', '.join(pods.names)}")
         # All hosts have the programs of our image, so it is enough to check one of them.
         [report] = check_hosts(pods.names[:1], pods.ssh_config, plan.hosts.ssh, is_new_lab=True)
-        _refuse_unusable([report])
+        if problems := [f"{report.host}: {one.what}" for one in report.findings if one.level == "unusable"]:
+            raise UnusableHosts(problems, remedy=_POD_REMEDY)
         common = {
             **report.capabilities,
             **clock_permission.capabilities(report.facts, False),
@@ -135,6 +141,17 @@ def _open_pods(plan: Plan, progress: Progress, keep: bool) -> Iterator[Connected
         capabilities = dict.fromkeys(pods.names, common) | dict.fromkeys(pods.attached, common | {POD.name: ""})
         with connected(pods.names, pods.ssh_config, plan.hosts.ssh) as (remotes, privilege):
             yield ConnectedHosts(remotes, pods.addresses, capabilities, privilege, services=services, pods=pods)
+
+
+@contextlib.contextmanager
+def _without_ssh_advice(pods: PodHosts) -> Iterator[None]:
+    """Replaces an error's advice to try `ssh -F`, because the pods' SSH config is gone when the user reads it."""
+    try:
+        yield
+    except HostError as error:
+        if str(pods.ssh_config) in error.remedy:
+            error.remedy, error.texts["remedy"] = _POD_REMEDY, Message(_POD_REMEDY)
+        raise
 
 
 @contextlib.contextmanager

@@ -190,6 +190,8 @@ class Deployment:
         failed = self._cluster.on_each_host(
             lambda host: None if host in unclean else self.installation.folders[host].remove(), raises=False
         )
+        if self._cluster.pods:  # the folders are in our own pods, which are about to be deleted
+            return
         for host, problem in failed.items():
             self._monitor.announce(
                 f"{host}: could not remove {self.installation.directory} ({problem}); run `onethrone heal` to remove it"
@@ -206,10 +208,9 @@ class Deployment:
             outcome = json.loads(folder.run(_HEAL)) or {}
         except (*UNREACHABLE, ValueError) as error:
             LOG.warning("%s: could not undo the faults: %s", host, error)
+            advice = _POD_CLEANUP_ADVICE if self._cluster.pods else _HOST_CLEANUP_ADVICE
             self._monitor.announce(
-                f"{host}: lost contact with the fault injector, and cannot clean up the host now. The server keeps "
-                "running until the host cleans up by itself. If the injector and its watchdog were both killed, run "
-                "`onethrone heal` to stop the server"
+                f"{host}: lost contact with the fault injector, and cannot clean up the host now. {advice}"
             )
             self.unhealed.add(host)
             return not isinstance(error, ConnectionLost | DeadlinePassed)  # `onethrone heal` can retry later
@@ -502,6 +503,12 @@ class Deployment:
             injector = self._injectors[host]
             injector.send(injector.prepare(Request(do="retry")))
 
+
+_HOST_CLEANUP_ADVICE = (
+    "The server keeps running until the host cleans up by itself. If the injector and its watchdog were both killed, "
+    "run `onethrone heal` to stop the server"
+)
+_POD_CLEANUP_ADVICE = "If the pod outlives this run and does not recover, replace it with `kubectl delete pod`"
 
 _HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'
 _FLUSH = 'f="$1"/{path}; : > "$f"; for _ in $(seq 500); do test -e "$f" || exit 0; sleep 0.02; done; exit 1'

@@ -22,7 +22,16 @@ from onethrone.harness.plan import generated_schedule, run_length, trust
 from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
-from onethrone.harness.plan.schema import Plan, ensemble_of, events_of, roles_of, service_hosts, system_of
+from onethrone.harness.plan.schema import (
+    Plan,
+    ensemble_of,
+    events_of,
+    is_default_pod_run,
+    roles_of,
+    service_hosts,
+    system_of,
+    time_limit_s,
+)
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import ConnectedHosts, connected, spec_with_services
@@ -91,7 +100,8 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     lines += _describe_kubernetes(plan, system, is_untrusted)
     if not plan.kubernetes.enabled and (is_whole or not host_spec(plan.hosts).provisioned):
         lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
-    lines += _describe_schedule(schedule) if is_whole or fixed_schedule else [_sum_up(schedule)]
+    usually_s = time_limit_s(plan, system) if is_default_pod_run(plan) else None
+    lines += _describe_schedule(schedule, usually_s) if is_whole or fixed_schedule else [_sum_up(schedule, usually_s)]
     if left_out or over_limits:
         lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
     is_default_mix = fixed_schedule is None and not plan.nemesis.scenarios
@@ -274,22 +284,28 @@ def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], 
         yield [fault_type for fault_type, reason in unsupported.items() if reason == why], why
 
 
-def _extent(schedule: Schedule) -> str:
-    """Returns a phrase with the schedule's size, such as "12 faults in 60 s"."""
+def _extent(schedule: Schedule, usually_s: float | None) -> str:
+    """Returns a phrase with the schedule's size, such as "12 faults in 60 s".
+
+    `usually_s` is the estimated length of a schedule that should end long before its time limit.
+    """
     faults = plural(len(schedule.faults), "fault")
+    if usually_s:
+        return f"{faults} in about {usually_s / 60:.0f} min (longer if the pods are slow to start or to fail over)"
     if schedule.limit_s:
         return f"Up to {faults} in {schedule.limit_s:g} s"
     return f"{faults} in {'at least ' if schedule.conditional else ''}{schedule.duration_s:g} s"
 
 
-def _sum_up(schedule: Schedule) -> str:
+def _sum_up(schedule: Schedule, usually_s: float | None) -> str:
     """Returns a one-line summary of the schedule: its number of faults, its duration, and its fault types."""
-    return f"{_extent(schedule)}: {', '.join(dict.fromkeys(fault.type for fault in schedule.faults)) or 'none'}."
+    fault_types = ", ".join(dict.fromkeys(fault.type for fault in schedule.faults))
+    return f"{_extent(schedule, usually_s)}: {fault_types or 'none'}."
 
 
-def _describe_schedule(schedule: Schedule) -> Iterator[str]:
+def _describe_schedule(schedule: Schedule, usually_s: float | None = None) -> Iterator[str]:
     """Yields one line per fault with its start time, and then explanations of the fault types and shapes."""
-    yield f"{_extent(schedule)}, timed from the election of the first leader:"
+    yield f"{_extent(schedule, usually_s)}, timed from the election of the first leader:"
     id_width = max([4, *(len(fault.id) for fault in schedule.faults)])
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<{id_width}} {describe_fault(schedule, fault)}"

@@ -140,11 +140,13 @@ def installed(
     pins: Sequence[str] = (),
     *,
     alike: bool = False,
+    in_pods: bool = False,
 ) -> Iterator[dict[str, HostPrograms]]:
     """Fetches, uploads and checks the system's programs, and yields them by host for the duration of the block.
 
     `directory` holds the run folders on each host, and `pins` are the image digests in the plan's `images`. `alike`
-    says that the hosts were just created from the same files. Raises UnavailableProgram and HostError.
+    says that the hosts were just created from the same files, and `in_pods` that no upload outlives the run.
+    Raises UnavailableProgram and HostError.
     """
     require_files(system, remotes)
     hosts = {
@@ -156,7 +158,7 @@ def installed(
     with contextlib.ExitStack() as stack:
         fetching = {host: own for host, own in hosts.items() if any(program.is_fetched for program in own.programs)}
         _fetch(fetching, pins, stack)
-        _upload(fetching, progress)
+        _upload(fetching, progress, in_pods=in_pods)
         _check(hosts)
         _check_versions(remotes, hosts, system)
         _check_containers({name: host for name, host in hosts.items() if system.server(name).container})
@@ -220,7 +222,7 @@ def _fetch(hosts: Mapping[str, HostPrograms], pins: Sequence[str], stack: contex
             host.trees[program] = trees[key]
 
 
-def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
+def _upload(hosts: Mapping[str, HostPrograms], progress: Progress, *, in_pods: bool = False) -> None:
     """Uploads the fetched programs that each host does not have yet, showing progress, and links them there."""
 
     def missing(host: HostPrograms) -> list[ProgramTree]:
@@ -236,10 +238,11 @@ def _upload(hosts: Mapping[str, HostPrograms], progress: Progress) -> None:
     with progress.working("uploading programs") as work:
         work.total = sum(archives[tree].stat().st_size for trees in needed.values() for tree in trees)
         if receivers := [name for name, trees in needed.items() if trees]:
-            progress.announce(
-                f"uploading {work.total / 1e6:.0f} MB of programs to {join_names(receivers)}; they stay in "
-                f"{hosts[receivers[0]].store.path} for later runs, until `onethrone heal` removes them"
-            )
+            notice = f"uploading {work.total / 1e6:.0f} MB of programs to {join_names(receivers)}"
+            if not in_pods:
+                path = hosts[receivers[0]].store.path
+                notice += f"; they stay in {path} for later runs, until `onethrone heal` removes them"
+            progress.announce(notice)
 
         # One part of each upload at a time, so that Ctrl-C does not wait for whole uploads.
         with contextlib.ExitStack() as stack:

@@ -57,7 +57,15 @@ from onethrone.harness.plan.application import CLIENT_HOST
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import spec_with_spares
-from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, events_of, roles_of, system_of
+from onethrone.harness.plan.schema import (
+    Plan,
+    all_hosts,
+    ensemble_of,
+    events_of,
+    is_default_pod_run,
+    roles_of,
+    system_of,
+)
 from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.report.formatting import sentence
 from onethrone.harness.results import folder as folders
@@ -95,6 +103,7 @@ from onethrone.harness.terminal.progress import LogFile, Progress
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.workers import UnusableClients
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, check_actions
+from onethrone.nemesis.generator import POD_SLACK
 from onethrone.nemesis.schedule import Schedule
 
 LOG = logging.getLogger("onethrone.run")
@@ -384,7 +393,7 @@ class _Run:
         """Connects to the hosts, installs the programs, and records the run. Without a schedule, it generates one."""
         plan, folder, progress = self.plan, self.folder, self.progress
         with (
-            screen.view(folder.history, folder.schedule, progress),
+            screen.view(folder.history, folder.schedule, progress, POD_SLACK if is_default_pod_run(plan) else 1),
             open_cluster(plan, progress, keep=self.keep) as cluster,
         ):
             name = folder.path.parent.name[: MAX_PATH - len(plan.hosts.directory)]
@@ -403,6 +412,7 @@ class _Run:
                     progress,
                     plan.images or (),
                     alike=cluster.alike,
+                    in_pods=plan.kubernetes.enabled,
                 ) as installed,
                 Releases(plan, ensemble, cluster, progress) as releases,
             ):

@@ -227,7 +227,8 @@ class AttachedSystem:
         Guarantees that need more than the default log are not enforced.
         """
         profile = self._system.profile()
-        reason = "attached servers do not log enough data to check it"
+        servers = "attached servers" if self.pod_traits is None else "servers in pods"
+        reason = f"{servers} do not log enough data to check it"
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
         lacking: Collection[Need] = NOT_PROVIDED if self._clients else {*NOT_PROVIDED, "clients"}
         return dataclasses.replace(

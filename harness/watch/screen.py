@@ -34,7 +34,7 @@ from typing import TextIO
 
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.harness.terminal.printing import printable
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.terminal.progress import Progress, time_left
 from onethrone.harness.timeline.membership import UNDECIDED
 from onethrone.harness.timeline.timeline import InjectedFault
 from onethrone.harness.watch.status import RunStatus, ServerStatus
@@ -57,13 +57,16 @@ Part = tuple[str, str]
 
 
 @contextmanager
-def view(history: Path, schedule: Path, progress: Progress) -> Iterator[None]:
-    """Shows the live view of a run for the duration of the `with` block, if `progress` prints to a terminal."""
+def view(history: Path, schedule: Path, progress: Progress, slack: float = 1) -> Iterator[None]:
+    """Shows the live view of a run for the duration of the `with` block, if `progress` prints to a terminal.
+
+    `slack` is the schedule's time limit divided by the time that it usually takes.
+    """
     file = progress.terminal
     if file is None:
         yield
         return
-    screen = Screen(history, schedule, progress, file)
+    screen = Screen(history, schedule, progress, file, slack)
     screen.start()
     try:
         with progress.as_current():
@@ -75,8 +78,9 @@ def view(history: Path, schedule: Path, progress: Progress) -> Iterator[None]:
 class Screen:
     """Draws the live view of one run from a background thread, between `start` and `stop`."""
 
-    def __init__(self, history: Path, schedule: Path, progress: Progress, file: TextIO) -> None:
+    def __init__(self, history: Path, schedule: Path, progress: Progress, file: TextIO, slack: float = 1) -> None:
         self._watcher = HistoryWatcher(history)
+        self._slack = slack
         self._schedule = schedule
         self._progress = progress
         self._region = Region(file)
@@ -124,6 +128,7 @@ class Screen:
         if status.duration_s is None and status.servers:
             try:
                 status.duration_s = load(self._schedule).expected_s
+                status.spare_s = status.duration_s - status.duration_s / self._slack
             except ScheduleError:
                 status.duration_s = 0.0
         return grown
@@ -236,7 +241,9 @@ def _heading_line(status: RunStatus, now: int, columns: int) -> list[Part]:
     if len(phase) > columns - 45:
         phase = phase.split(":")[0]
     heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}"
-    if remaining_s is not None:
+    if remaining_s is not None and status.spare_s:
+        heading += f" · {time_left(remaining_s - status.spare_s, remaining_s)}"
+    elif remaining_s is not None:
         heading += f" · {remaining_s:.0f} s left"
     run_label = f"{status.system or status.name}"
     if status.bug:

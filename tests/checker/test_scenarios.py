@@ -298,6 +298,16 @@ def test_each_occurrence_counts_once_and_only_with_a_verified_fault(tmp_path: Pa
     assert builder.check(tmp_path).scenarios == {"it": Reach(2, 1)}
 
 
+@pytest.mark.parametrize(("kubernetes", "length_s", "count"), [(True, 38, 1), (True, 10, 0), (False, 38, 0)])
+def test_any_long_isolation_of_a_pod_covers_the_long_partition(
+    tmp_path: Path, kubernetes: bool, length_s: float, count: int
+) -> None:
+    builder = HistoryBuilder(3, scenarios={"it": [], "long-partition": ["long-partition"]}, kubernetes=kubernetes)
+    builder.elect("n1", epoch=1, at=0.5)
+    isolate(builder, "n3", 5, 5 + length_s)
+    assert builder.check(tmp_path).scenarios["long-partition"] == Reach(count, count)
+
+
 def test_a_scenario_that_was_impossible_or_not_generated_is_among_what_was_not_tested(tmp_path: Path) -> None:
     verdict = led_by_n1(impossible_scenarios={"long-partition": "it needs a partition"}).check(tmp_path)
     assert list(verdict.untestable.scenarios) == ["it", "long-partition"]

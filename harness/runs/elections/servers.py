@@ -13,7 +13,14 @@ from onethrone.checker.plural import plural
 from onethrone.checker.schema import RunOp
 from onethrone.checker.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
 from onethrone.harness.plan import generated_schedule
-from onethrone.harness.plan.schema import Plan, events_of, roles_of, tests_clients_first, time_limit_s
+from onethrone.harness.plan.schema import (
+    Plan,
+    events_of,
+    is_default_pod_run,
+    roles_of,
+    tests_clients_first,
+    time_limit_s,
+)
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
@@ -54,7 +61,7 @@ class ServerRules:
         """Generates a schedule from the plan's seed, using the plan's fault types and scenarios."""
         limit_s, detect_s = time_limit_s(plan, self._system), self._profile.timing.detect_s
         if plan.kubernetes.enabled:
-            only_opening = not (plan.time.limit_s or plan.nemesis.faults or plan.nemesis.scenarios)
+            only_opening = is_default_pod_run(plan)
             if only_opening:
                 limit_s *= generator.POD_SLACK
         else:

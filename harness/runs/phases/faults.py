@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 
 from onethrone.harness.filesystem import files
-from onethrone.harness.plan.schema import time_limit_s
+from onethrone.harness.plan.schema import is_default_pod_run, time_limit_s
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.phases.context import RunContext
@@ -16,7 +16,6 @@ from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.servers.releases import Releases, check_same_guarantees
-from onethrone.harness.terminal.progress import Progress
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
@@ -38,7 +37,7 @@ def inject_schedule(context: RunContext, schedule: Schedule, watch: RunWatch | N
         loads.prepare(driver.cursor)
     untried = _log_untried_faults(context, schedule)
     try:
-        with _show_time_left(context.progress, schedule):
+        with _show_time_left(context, schedule):
             driver.run()
     finally:
         context.recorder.listener = None
@@ -110,6 +109,7 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         end_by=context.end_by,
         hosts_start_faults=context.cluster.pods is None,  # a fault has to be repeated in a replacement pod
         always_awaits_recovery=context.run_op.kubernetes,
+        fills_time_limit=not is_default_pod_run(plan),
     )
 
 
@@ -141,10 +141,14 @@ def _log_untried_faults(context: RunContext, schedule: Schedule, already_logged:
     return line
 
 
-def _show_time_left(progress: Progress, schedule: Schedule) -> contextlib.AbstractContextManager[object]:
+def _show_time_left(context: RunContext, schedule: Schedule) -> contextlib.AbstractContextManager[object]:
     """Returns a context manager that shows the schedule's remaining time, unless the live view already shows it."""
+    progress = context.progress
     if progress.terminal is not None:
         return contextlib.nullcontext()
+    if is_default_pod_run(context.plan):
+        usually_s = time_limit_s(context.plan, context.system)
+        return progress.working("running the schedule", usually_s=usually_s, at_most_s=schedule.limit_s)
     if schedule.limit_s > schedule.duration_s:  # If the cluster recovers quickly, the faults run out before the limit.
         return progress.working("running the schedule", at_most_s=schedule.limit_s)
     return progress.working("running the schedule", usually_s=schedule.expected_s)

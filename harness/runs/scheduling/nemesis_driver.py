@@ -132,6 +132,7 @@ class NemesisDriver:
         end_by: float = math.inf,
         hosts_start_faults: bool = True,
         always_awaits_recovery: bool = False,
+        fills_time_limit: bool = True,
     ) -> None:
         """Prepares to execute `schedule`.
 
@@ -150,6 +151,7 @@ class NemesisDriver:
             hosts_start_faults: Whether a host may start a triggered fault without asking the controller.
             always_awaits_recovery: Whether the recovery phases wait for the cluster even in a schedule with fixed
                 times, which cannot know how long the kubelet will take. Requires `watch`.
+            fills_time_limit: Whether the faults last until the time limit, so that a long wait displaces some.
         """
         self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=hosts_start_faults)
         self._schedule = schedule
@@ -162,6 +164,7 @@ class NemesisDriver:
         self._extends_for_applications = extends_for_applications
         self._failures = failures
         self._end_by = end_by
+        self._fills_time_limit = fills_time_limit
         self._adds_recovery_waits = always_awaits_recovery and not schedule.until
         self.stopped_early: EarlyStop | None = None
         """When and why the remaining faults were skipped, if they were."""
@@ -400,7 +403,7 @@ class NemesisDriver:
         elif entry.begins_round and waited_s - for_applications_s > max(LONG_WAIT * self._detect_s, LONG_WAIT_MIN_S):
             advice = (
                 ", so the run has time for fewer faults; raise --time-limit to fit more"
-                if self._schedule.limit_s
+                if self._schedule.limit_s and self._fills_time_limit
                 else ""
             )
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")

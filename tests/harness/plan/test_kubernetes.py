@@ -109,6 +109,12 @@ def test_a_dry_run_without_consent_does_not_contact_the_cluster(source: str) -> 
     assert "assumes three members" in onethrone("run", "--plan", "k8s.toml", "--dry-run").expect(0).stderr
 
 
+@pytest.mark.parametrize(("options", "length"), [((), "faults in about 3 min"), (("--time-limit=600",), "in 600 s")])
+def test_a_dry_run_estimates_the_length_of_a_default_run(options: tuple[str, ...], length: str) -> None:
+    write_plan(MANIFESTS, 'namespace = "shop"')
+    assert length in onethrone("run", "--plan", "project/k8s.toml", "--dry-run", *options).expect(0).stdout
+
+
 def test_only_your_own_unchanged_run_keeps_its_consent() -> None:
     run = saved_run()
     shutil.rmtree("project")
