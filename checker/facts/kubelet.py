@@ -31,6 +31,8 @@ NOTICE_NS: Final = 10**9
 """How long a container may have been running when the injector notices it."""
 SETTLE_NS: Final = 60 * 10**9
 """How long a correct pod may fail to start after a fault. The cluster's DNS and the server may each cache for 30 s."""
+INIT_NS: Final = 30 * 10**9
+"""How long a run waits for a pod's init containers during a fault. They often block until they can reach a peer."""
 
 EndedBy = Literal["fault", "probe", "deletion", "maybe-probe", "itself"]
 
@@ -200,9 +202,23 @@ def _is_awaited(table: Table, host: str, now_ns: int) -> bool:
         return False  # an earlier wait has given it enough time
     if keeps_exiting(table, host) or (len(recent) > 1 and recent[-1].time - recent[0].time > WAIT_MAX_NS):
         return False
-    last = runs[-1].end or runs[-1].signal
-    since = max([last.time if last else 0, *(until for _, until in held(table, host, "may"))])
-    return now_ns - since < WAIT_MAX_NS
+    return now_ns < _awaited_until(table, runs[-1], is_needed)
+
+
+def _awaited_until(table: Table, container: Container, is_needed: bool) -> int:
+    """Returns when to stop waiting for the container that follows this one, in ns.
+
+    `is_needed` is True if the cluster has to recover now, and has no majority without that container.
+    """
+    last = container.end or container.signal
+    down_at = last.time if last else 0
+    released_at = max([down_at, *(until for _, until in held(table, container.host, "may"))])
+    waits = [op for op in ops_of(table, container.host, "waiting") if op.time >= down_at]
+    if waits and waits[-1].value.reason == "PodInitializing" and table.faults_at(FOREVER - 1) and not is_needed:
+        return max(released_at, waits[-1].time) + INIT_NS
+    # Another fault may have kept the pod from starting, so the pod gets its full time once that fault has ended.
+    fault_ends = [fault.until for fault in table.faults_at(released_at) if fault.until < FOREVER]
+    return max([released_at, *fault_ends]) + WAIT_MAX_NS
 
 
 def _failing_ns(table: Table, host: str) -> int:

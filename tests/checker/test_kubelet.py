@@ -233,3 +233,24 @@ def test_a_pod_need_not_finish_booting_while_it_is_isolated(tmp_path: Path, is_i
     builder.started("n1", 13.1)
     builder.follow("n1", "n2", 2, 120)
     assert any("boot deadline" in reason for reason in checked(builder, tmp_path).reasons) != is_isolated
+
+
+@pytest.mark.parametrize(
+    ("reason", "healed_s", "now_s", "is_awaited"),
+    [
+        ("PodInitializing", None, 40, True),
+        ("PodInitializing", None, 60, False),
+        ("ContainerCreating", None, 60, True),
+        ("PodInitializing", 60, 200, True),
+        ("PodInitializing", 400, 410, True),
+        ("PodInitializing", 400, 800, False),
+    ],
+)
+def test_init_containers_that_need_peers_are_awaited_after_the_partition(
+    reason: str, healed_s: int | None, now_s: int, is_awaited: bool
+) -> None:
+    builder, watch = killed(), ConvergenceWatch(detect_s=0.2)
+    builder.fault("f4", "partition", partition("n1", "n2 n3"), 9, healed_s)
+    kubelet(builder, "waiting", 20, reason=reason)
+    watch.feed(builder.ops)
+    assert bool(watch.awaited_pods(now_s * 10**9)) == is_awaited
