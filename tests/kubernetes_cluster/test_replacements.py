@@ -9,6 +9,7 @@ import pytest
 
 from onethrone import load
 from onethrone.checker.history import Op, read
+from onethrone.harness.kubernetes.own_pods import ATTACHED_TO
 from tests.support.injectors import wait_for
 from tests.support.kubernetes_cluster import NODES, Cluster
 from tests.support.kubernetes_cluster.runs import ALLOW_CONTEXT, COMMAND_DEADLINE_S, EXAMPLES, run_plan, started
@@ -85,3 +86,19 @@ def test_a_killed_server_stays_down_for_longer_than_a_file_lease_lasts(tmp_path:
     assert not [op for op in during if op.server == pod and op.type == "ok"]
     # Without the hold, the kubelet of the test cluster would start the container every few seconds.
     assert len([op for op in during if (op.process, op.f) == (pod, "stopped")]) <= 1
+
+
+def test_a_run_ends_at_once_if_it_loses_its_privileged_pods(namespace: Cluster, tmp_path: Path) -> None:
+    install_with_shared_storage(namespace)
+    plan, schedule, history = tmp_path / "plan.toml", tmp_path / "faults.toml", tmp_path / "current/history.jsonl"
+    plan.write_text(PLAN.format(namespace=namespace.namespace_name))
+    schedule.write_text(ISOLATE_LEADER.replace("60s", "30m"))
+    options = [f"--plan={plan}", f"--schedule={schedule}", f"--results={tmp_path}", "--heal-after=10", ALLOW_CONTEXT]
+    with started("run", *options) as process:
+        wait_for(lambda: fault_ops(history, "start", "ok"), "the partition is active", WAIT_S)
+        for each in namespace.get("namespaces")["items"]:
+            if namespace.namespace_name in each["metadata"].get("annotations", {}).get(ATTACHED_TO, ""):
+                namespace.kubectl("delete", "pods", "--all", f"--namespace={each['metadata']['name']}")
+        assert process.wait(WAIT_S) != 0
+    assert load((tmp_path / "latest").resolve()).outcome == "inconclusive"
+    namespace.kubectl("exec", "etcd-0", "--", "etcdctl", "endpoint", "health", "--cluster", "--command-timeout=60s")

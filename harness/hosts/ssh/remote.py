@@ -194,13 +194,17 @@ class Remote:
         self._replace(None)
 
     @contextlib.contextmanager
-    def suspended(self) -> Iterator[None]:
-        """Closes the connection, and makes other threads wait until the end of the block before they reconnect."""
+    def suspended(self, deadline_s: float) -> Iterator[None]:
+        """Closes the connection, and opens a new one within `deadline_s` after the block. Raises HostError.
+
+        Other threads wait meanwhile. Those with short timeouts would otherwise keep starting logins and abandon them.
+        """
         with self._lock:
             connection, self._connection = self._connection, None
             if connection is not None:
                 connection.close()
             yield
+            self._connection = self._connect(Deadline(deadline_s))
 
     def _replace(self, new: SshConnection | None) -> None:
         """Makes `new` the current connection, and closes the previous one."""

@@ -57,7 +57,7 @@ class Replacements:
         """The live pods that belong to no host, by UID. A Deployment may create a replacement in advance."""
         self._book: dict[str, str] = {}
         """Maps the address that a replaced host started with to its current one."""
-        self._moving = threading.Lock()
+        self._book_lock = threading.Lock()
         self._stopping = threading.Event()
         self._threads = [
             threading.Thread(target=self._follow, args=(host,), name=f"pod {host}", daemon=True)
@@ -119,8 +119,7 @@ class Replacements:
             if injector.request("retire", STEP_DEADLINE_S).expect()["gone"]:
                 self._faults.vacate(host)
         elif pod is not None and pod.node and self._hosts.has_network(pod):
-            with self._moving:  # every injector has to be online to learn the new address
-                self._move(host, pod)
+            self._move(host, pod)
             injector.request("start", STEP_DEADLINE_S).expect()
 
     def _move(self, host: str, pod: Pod) -> None:
@@ -129,14 +128,17 @@ class Replacements:
         injector = self._injectors[host]
         injector.request("drain", STEP_DEADLINE_S).expect()
         injector.offline = True
-        with self._cluster.remotes[host].suspended():
+        with self._cluster.remotes[host].suspended(DEADLINE_S):
             addresses = self._hosts.move(host, pod)
-            self._update_addresses(host, addresses)
+            with self._book_lock:
+                self._update_addresses(host, addresses)
         self._injectors.restart(host, {})
-        occupied = {host, *self._injectors.keys() - self._faults.vacant}
-        self._injectors.expect_all({name: {"do": "follow", "book": self._book} for name in occupied}, STEP_DEADLINE_S)
         self._attach(host)
-        self._faults.occupy(host)
+        with self._book_lock:  # a host that is moving at the same time gets the whole book when it arrives
+            follow = {"do": "follow", "book": self._book}
+            occupied = self._injectors.keys() - self._faults.vacant
+            self._injectors.expect_all(dict.fromkeys([host, *occupied], follow), STEP_DEADLINE_S)
+            self._faults.occupy(host)
         LOG.info("%s: the new pod has the address %s", host, addresses[0])
 
     def _update_addresses(self, host: str, addresses: list[str]) -> None:

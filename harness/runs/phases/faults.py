@@ -109,6 +109,8 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         end_by=context.end_by,
         hosts_start_faults=context.cluster.pods is None,  # a fault has to be repeated in a replacement pod
         always_awaits_recovery=context.run_op.kubernetes,
+        # We would never see a lost pod start, and so would wait for the kubelet again and again.
+        has_lost_control=lambda: context.run_op.kubernetes and bool(context.deployment.intake.errors),
         fills_time_limit=not is_default_pod_run(plan),
     )
 

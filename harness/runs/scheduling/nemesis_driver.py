@@ -132,6 +132,7 @@ class NemesisDriver:
         end_by: float = math.inf,
         hosts_start_faults: bool = True,
         always_awaits_recovery: bool = False,
+        has_lost_control: Callable[[], bool] = lambda: False,
         fills_time_limit: bool = True,
     ) -> None:
         """Prepares to execute `schedule`.
@@ -151,6 +152,7 @@ class NemesisDriver:
             hosts_start_faults: Whether a host may start a triggered fault without asking the controller.
             always_awaits_recovery: Whether the recovery phases wait for the cluster even in a schedule with fixed
                 times, which cannot know how long the kubelet will take. Requires `watch`.
+            has_lost_control: If this returns True, the schedule ends at once and its faults are undone.
             fills_time_limit: Whether the faults last until the time limit, so that a long wait displaces some.
         """
         self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=hosts_start_faults)
@@ -161,6 +163,7 @@ class NemesisDriver:
         """When the wait for each pod began. It is infinite once the user has been told."""
         self._election = election
         self._objection = objection
+        self._has_lost_control = has_lost_control
         self._extends_for_applications = extends_for_applications
         self._failures = failures
         self._end_by = end_by
@@ -373,7 +376,7 @@ class NemesisDriver:
     def _ends_within(self, wait_s: float) -> bool:
         """Sleeps for up to `wait_s` seconds. Returns True, possibly early, if the schedule has to be aborted."""
         for slice_s in signals.slices(wait_s):
-            if self._recorder.failed.wait(slice_s) or self.not_undone:
+            if self._recorder.failed.wait(slice_s) or self.not_undone or self._has_lost_control():
                 return True
             if self._watch is not None:
                 self._watch.catch_up()
