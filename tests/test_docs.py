@@ -173,7 +173,7 @@ def test_every_step_of_the_walks_names_a_function() -> None:
     """So that the walks cannot become prose that nothing checks."""
     text = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
     walks = re.findall(r"## Walk-through: a (\w+)\n(.+?)(?=\n## |\Z)", text, re.DOTALL)
-    assert [name for name, _ in walks] == ["system", "fault", "log", "campaign", "seed"]
+    assert [name for name, _ in walks] == ["system", "fault", "pod", "log", "campaign", "seed"]
     for _, walk in walks:
         steps = [line for line in walk.splitlines() if line.startswith("| ")][1:]
         assert len(steps) > 5

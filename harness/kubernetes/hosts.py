@@ -103,7 +103,7 @@ class PodHosts:
 
     def set_up(self) -> None:
         """Prepares our privileged pods, and makes every host accept SSH logins. Raises KubectlFailed."""
-        public_key = generate_keys({"onethrone": self._folder / "key"})["onethrone"]
+        public_key = generate_keys({"controller": self._folder / "key"})["controller"]
         (self._folder / "known_hosts").write_text(f"* {public_key}\n")
         archive, nodes = self._archive(), list(self._installed.agents)
         replacements = "|".join(_replacement_pattern(self.current[host]) for host in self.attached)

@@ -27,7 +27,7 @@ from onethrone.checker.schema import Stopped
 from onethrone.harness import describe_unexpected, masking
 from onethrone.harness.kubernetes import probes
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
-from onethrone.harness.kubernetes.pods import Pod, is_live
+from onethrone.harness.kubernetes.pods import Pod, containers_of, is_live
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.systems.logs import log_layout
 from onethrone.nemesis.injector.server import exits
@@ -294,7 +294,7 @@ class KubeletLog:
 
     def _spec(self, pod: Object) -> Object:
         """Returns the spec of the server's container."""
-        return _find(pod["spec"]["containers"], "name", self._container)
+        return _find(containers_of(pod), "name", self._container)
 
     def _status(self, pod: Object) -> Object:
         """Returns the status of the server's container, or {} if it has none yet."""

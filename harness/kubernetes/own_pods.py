@@ -11,7 +11,7 @@ from pathlib import Path
 
 from onethrone.harness.kubernetes import lifetime_on_host
 from onethrone.harness.kubernetes.kubectl import Object
-from onethrone.harness.kubernetes.pods import CLIENT_LABEL
+from onethrone.harness.kubernetes.pods import CLIENT_LABEL, CONTAINERS_FIELD
 from onethrone.harness.plan.schema import Plan
 
 RUN_LABEL = "onethrone.invalid/run"
@@ -96,7 +96,7 @@ def _pod(plan: Plan, name: str, container: Object, **spec: object) -> Object:
     """Returns an unprivileged pod with Onethrone's image. `container` and `spec` override the defaults."""
     image = {"name": "onethrone", "image": plan.kubernetes.image, "imagePullPolicy": "IfNotPresent"}
     containers = [{**image, "securityContext": _UNPRIVILEGED, **container}]
-    defaults = {"containers": containers, "restartPolicy": "Never", "terminationGracePeriodSeconds": 1}
+    defaults = {CONTAINERS_FIELD: containers, "restartPolicy": "Never", "terminationGracePeriodSeconds": 1}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {**defaults, **spec}}
 
 

@@ -15,6 +15,8 @@ from onethrone.harness.plan.kubernetes import API_SERVER, KubernetesPlan
 
 CLIENT_LABEL = "onethrone.invalid/host"
 """The label of Onethrone's own unprivileged pods, on which applications and clients run. Its value is the host name."""
+CONTAINERS_FIELD = "containers"
+"""The field of a pod's spec. It is unrelated to the kind of host with the same name (`--hosts containers:N`)."""
 
 
 @dataclass(frozen=True)
@@ -48,7 +50,7 @@ class Pod:
             namespace=metadata["namespace"],
             name=metadata["name"],
             uid=metadata["uid"],
-            container=container or default or spec["containers"][0]["name"],
+            container=container or default or containers_of(pod)[0]["name"],
             node=spec.get("nodeName", ""),
             addresses=tuple(entry["ip"] for entry in pod.get("status", {}).get("podIPs", ())),
             workload="" if "statefulset.kubernetes.io/pod-name" in labels else workload.rstrip("-"),
@@ -61,6 +63,11 @@ def select(kubectl: Kubectl, selector: str) -> list[Object]:
     namespace, _, selector = selector.rpartition(":")
     pods = replace(kubectl, namespace=namespace or kubectl.namespace).get("pods", f"--selector={selector}")["items"]
     return [pod for pod in pods if is_live(pod)]
+
+
+def containers_of(pod: Object) -> list[Object]:
+    """Returns the specs of a pod's containers, without its init containers."""
+    return list(pod["spec"][CONTAINERS_FIELD])
 
 
 def is_live(pod: Object) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from onethrone.harness import UsageError
 from onethrone.harness.kubernetes import pods, secret_values
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
+from onethrone.harness.kubernetes.pods import containers_of
 from onethrone.harness.plan.kubernetes import API_SERVER, KubernetesPlan
 from onethrone.harness.plan.schema import Plan
 
@@ -63,7 +64,7 @@ class StartupWait:
     def _stuck(self, pod: Object, problem: str, container: str, message: str) -> UsageError:
         """Returns the error for a pod that cannot start, with the end of its log."""
         name, remedy, image = pod["metadata"]["name"], _REMEDIES[problem], self._plan.image
-        if problem == "image" and pod["spec"]["containers"][0]["image"] == image:
+        if problem == "image" and containers_of(pod)[0]["image"] == image:
             remedy = (
                 "Build Onethrone's image with `onethrone hosts images kubernetes`, and load it into every node with "
                 f"`kind load docker-image {image}`, `k3d image import {image}` or `minikube image load {image}`."
@@ -163,7 +164,7 @@ def _compare(role: str, found: Sequence[Object], expected: set[str]) -> str | No
 
 def check_testable(pod: Object, container: str) -> None:
     """Raises UsageError if faults in this pod would hit its node, or if it lacks the named container."""
-    name, containers = pod["metadata"]["name"], [each["name"] for each in pod["spec"]["containers"]]
+    name, containers = pod["metadata"]["name"], [each["name"] for each in containers_of(pod)]
     for key in ("hostNetwork", "hostPID"):
         if pod["spec"].get(key):
             problem = f"the pod {name} has {key}: true, so a fault would affect its whole node"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from onethrone.harness.kubernetes.kubectl import Object
-from onethrone.harness.kubernetes.pods import Pod
+from onethrone.harness.kubernetes.pods import Pod, containers_of
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.nemesis.pod_faults import PodTraits
 
@@ -44,7 +44,7 @@ def _liveness_times_s(pods: Sequence[Object]) -> list[float]:
     """Returns the seconds that each liveness probe may need to kill an unhealthy container, including sidecars."""
     times_s = []
     for pod in pods:
-        for container in (*pod["spec"]["containers"], *pod["spec"].get("initContainers", ())):
+        for container in (*containers_of(pod), *pod["spec"].get("initContainers", ())):
             if probe := container.get("livenessProbe"):
                 timeout_s = probe.get("timeoutSeconds", 1)
                 failures_s = probe.get("failureThreshold", 3) * max(probe.get("periodSeconds", 10), timeout_s)
@@ -56,5 +56,5 @@ def _mounts_claim(pod: Object, container: str) -> bool:
     """Returns True if the server's container can write to a PersistentVolumeClaim."""
     spec, name = pod["spec"], Pod.of(pod, container).container
     claims = {volume["name"] for volume in spec.get("volumes", ()) if "persistentVolumeClaim" in volume}
-    mounts = [mount for each in spec["containers"] if each["name"] == name for mount in each.get("volumeMounts", ())]
+    mounts = [mount for each in containers_of(pod) if each["name"] == name for mount in each.get("volumeMounts", ())]
     return any(mount["name"] in claims and not mount.get("readOnly") for mount in mounts)

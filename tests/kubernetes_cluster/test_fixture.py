@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.injectors import wait_for
 from tests.support.kubernetes_cluster import NODES, Cluster
+from tests.support.kubernetes_cluster.pods import idle_pod, wait_until_ready
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(900)]
@@ -25,19 +26,6 @@ with running() as cluster:
     print(cluster.folder, flush=True)
     input()
 """
-
-
-def idle_pod(name: str, container: dict[str, Any], **spec: Any) -> dict[str, Any]:
-    """Returns a pod that only sleeps, with these additions to its container and its spec."""
-    idle = {"name": "main", "image": "lab.invalid/busybox", "imagePullPolicy": "IfNotPresent", "args": ["sleep", "1h"]}
-    spec |= {"containers": [idle | container], "terminationGracePeriodSeconds": 1}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
-
-
-def wait_until_ready(namespace: Cluster, *pods: str) -> None:
-    for pod in pods:
-        namespace.wait_until_created(f"pod/{pod}")
-        namespace.kubectl("wait", f"pod/{pod}", "--for=condition=Ready", f"--timeout={WAIT_S}s")
 
 
 def processes_in(user_namespace: int) -> list[str]:

@@ -16,8 +16,8 @@ from onethrone.harness.kubernetes.kubectl import Object
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.terminal.progress import Progress
-from tests.kubernetes_cluster.test_fixture import idle_pod
 from tests.support.kubernetes_cluster import Cluster
+from tests.support.kubernetes_cluster.pods import idle_pod
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600), pytest.mark.usefixtures("cluster")]
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.kubernetes_cluster.test_fixture import wait_until_ready
 from tests.support.injectors import wait_for
 from tests.support.kubernetes_cluster import Cluster
+from tests.support.kubernetes_cluster.pods import wait_until_ready
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(900)]

@@ -22,6 +22,7 @@ def scheduler_image(cluster: Cluster) -> None:
 def test_a_lease_holder_passes_a_default_run_with_both_kinds_of_application(tmp_path: Path) -> None:
     run = run_plan(SCHEDULER / "plan.toml", tmp_path)
     assert run.outcome == "passed"
+    assert run.failovers is not None
     assert run.failovers >= 3
     assert {op.via for op in run.ops() if (op.f, op.type) == ("app-read", "ok")} == {"scheduler", "app"}
 
