@@ -121,6 +121,21 @@ def test_a_probe_that_kills_a_paused_server_is_only_named(tmp_path: Path) -> Non
     assert "failureThreshold 3) killed n1 while it was paused" in verdict.summary
 
 
+def test_failed_probes_do_not_explain_an_exit_if_no_fault_can_have_caused_them(tmp_path: Path) -> None:
+    builder = cluster()
+    stops(builder, 100)
+    exited(builder, 100, 0, probe=LIVENESS, failures=3)
+    returns(builder, 103)
+    assert codes(checked(builder, tmp_path)) == {"maybe-probe"}
+
+
+def test_a_panic_during_a_hold_is_not_mistaken_for_its_renewal(tmp_path: Path) -> None:
+    builder = killed(until=70)
+    exited(builder, 55, 2, PANIC)
+    returns(builder, 80)
+    assert codes(checked(builder, tmp_path)) == {"crash"}
+
+
 def test_a_probe_that_kills_after_all_faults_never_passes(tmp_path: Path) -> None:
     builder = cluster()
     kubelet(builder, "killing", 50, probe=LIVENESS)
@@ -149,7 +164,7 @@ def test_failed_starts(tmp_path: Path, exits_at: list[int], comes_back: bool, ex
 
 def test_exits_that_a_probe_may_have_caused_do_not_prove_that_a_server_cannot_start(tmp_path: Path) -> None:
     builder = killed()
-    for at in (30, 60, 90):
+    for at in (30, 60, 120):  # for longer than a correct pod may fail to start
         exited(builder, at, 2, probe=LIVENESS, failures=3)
     assert checked(builder, tmp_path).outcome == "inconclusive"
 
