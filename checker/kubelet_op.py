@@ -14,7 +14,7 @@ KubeletEvent = Literal[
 ]
 
 
-class Probe(msgspec.Struct, frozen=True):
+class KubeletProbe(msgspec.Struct, frozen=True):
     """A container's liveness, startup or readiness probe. `action` is what it does, such as "GET :2379/health"."""
 
     name: str
@@ -36,7 +36,7 @@ class KubeletOp(msgspec.Struct, omit_defaults=True):
     reason: str = ""
     """Kubernetes' own term, such as "CrashLoopBackOff", "OOMKilled" or "Evicted"."""
     message: str = ""
-    probe: Probe | None = None
+    probe: KubeletProbe | None = None
     """For `exited`, a probe that may have killed the container, even if there is no `killing`."""
     failures: int | None = None
     """For `exited`, how often that probe failed in this container. None if the kubelet did not tell us."""

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from onethrone.checker.facts import kubelet
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, union
-from onethrone.checker.facts.kubelet import Container
+from onethrone.checker.facts.kubelet import ContainerRun
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
@@ -24,7 +24,7 @@ PROBE_KILL = ViolationType(
 )
 
 
-def _kills(table: Table) -> Iterator[tuple[Container, Op]]:
+def _kills(table: Table) -> Iterator[tuple[ContainerRun, Op]]:
     """Yields each container that a probe killed, with the op that names the probe."""
     for host in kubelet.pods(table):
         for container in kubelet.containers(table, host):

@@ -20,7 +20,7 @@ from onethrone.checker.facts.fact import EFFECTS, Extent, Fact, Rows, Uncertaint
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.kubelet_op import Probe
+from onethrone.checker.kubelet_op import KubeletProbe
 from onethrone.checker.results import Reason
 
 WAIT_MAX_NS: Final = 360 * 10**9
@@ -38,7 +38,7 @@ EndedBy = Literal["fault", "probe", "deletion", "maybe-probe", "itself"]
 
 
 @dataclass
-class Container:
+class ContainerRun:
     """One run of a pod's container.
 
     Attributes:
@@ -75,18 +75,18 @@ def ops_of(table: Table, host: str, *events: str) -> list[Op]:
 
 
 @derived
-def containers(table: Table, host: str) -> list[Container]:
+def containers(table: Table, host: str) -> list[ContainerRun]:
     """Returns the runs of a host's container, in order."""
-    runs = [Container(host, 0)]
+    runs = [ContainerRun(host, 0)]
     for op in ops_of(table, host, "started", "stopped", "exited"):
         last = runs[-1]
         if op.value.event == "started":
             if last.end:
-                runs.append(Container(host, op.time))
+                runs.append(ContainerRun(host, op.time))
         elif last.until in (FOREVER, op.time):
             last.end = op
         else:
-            runs.append(Container(host, last.until, op))
+            runs.append(ContainerRun(host, last.until, op))
     for op in ops_of(table, host, "killing", "deleted"):
         if run := next((run for run in runs if run.since <= op.latest and op.earliest <= run.until), None):
             run.signal = run.signal or op
@@ -99,7 +99,7 @@ def held(table: Table, host: str, view: View) -> Intervals:
     return union(fault.effects.get(Fact("down", host), Extent()).seen(view) for fault in table.faults)
 
 
-def ended_by(table: Table, container: Container) -> EndedBy:
+def ended_by(table: Table, container: ContainerRun) -> EndedBy:
     """Returns who ended a container that is no longer running."""
     end, signal = container.end, container.signal
     assert end is not None
@@ -121,11 +121,11 @@ def ended_by(table: Table, container: Container) -> EndedBy:
 
 def last_probed_at(op: Op) -> int:
     """Returns the earliest time, in ns, at which the probe in a `killing` or `exited` op began its last try."""
-    probe: Probe = op.value.probe
+    probe: KubeletProbe = op.value.probe
     return op.earliest - int((probe.period_s + probe.timeout_s + op.value.grace_s) * 1e9)
 
 
-def probe_kill(table: Table, container: Container) -> Op | None:
+def probe_kill(table: Table, container: ContainerRun) -> Op | None:
     """Returns the op that names the probe which killed a container, or None if no probe is known to have done so."""
     if container.signal and container.signal.value.probe:
         return container.signal
@@ -205,7 +205,7 @@ def _is_awaited(table: Table, host: str, now_ns: int) -> bool:
     return now_ns < _awaited_until(table, runs[-1], is_needed)
 
 
-def _awaited_until(table: Table, container: Container, is_needed: bool) -> int:
+def _awaited_until(table: Table, container: ContainerRun, is_needed: bool) -> int:
     """Returns when to stop waiting for the container that follows this one, in ns.
 
     `is_needed` is True if the cluster has to recover now, and has no majority without that container.

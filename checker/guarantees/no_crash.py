@@ -189,7 +189,7 @@ def _exits_in_pod(table: Table, host: str) -> list[Exit]:
     return sorted(exits, key=lambda one: one.op.time)
 
 
-def _cause_in_pod(table: Table, container: kubelet.Container, previous_at: int) -> Cause:
+def _cause_in_pod(table: Table, container: kubelet.ContainerRun, previous_at: int) -> Cause:
     """Classifies the exit of a container. `previous_at` is when the pod's previous container ended."""
     op, ended_by = container.as_stopped(), kubelet.ended_by(table, container)
     if ended_by == "fault":

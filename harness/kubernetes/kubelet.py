@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.checker.kubelet_op import KubeletEvent, KubeletOp, Probe
+from onethrone.checker.kubelet_op import KubeletEvent, KubeletOp, KubeletProbe
 from onethrone.checker.schema import Stopped
 from onethrone.harness import describe_unexpected, masking
 from onethrone.harness.kubernetes import probes
@@ -46,7 +46,7 @@ _READ_ONLY_VOLUMES = ("configMap", "secret", "projected", "downwardAPI", "image"
 _PROBE_IN_EVENT = re.compile(r"(liveness|startup|readiness) probe(?: failed:)?", re.IGNORECASE)
 
 
-class Moment(NamedTuple):
+class ObservedTime(NamedTuple):
     """A time on the controller's monotonic clock, and its maximum error."""
 
     ns: int
@@ -56,7 +56,7 @@ class Moment(NamedTuple):
 class _Stop(NamedTuple):
     """An exit that the injector saw, how a fault asked for it if one did, and when the injector saw the start."""
 
-    at: Moment
+    at: ObservedTime
     asked: str | None
     started_ns: int
 
@@ -94,7 +94,7 @@ class KubeletLog:
         """The exits that still lack an exit code."""
         uid = pod["metadata"]["uid"]
         self._seen = {("replaced", uid), *(("exited", end["containerID"]) for end in self._ends(pod))}
-        self._created: dict[str, Moment] = {}
+        self._created: dict[str, ObservedTime] = {}
         self._latest: dict[str, object] = {}
         self._event_counts: dict[str, Counter[str]] = {}
         """How often each Event has happened, by the UID of its pod and its own."""
@@ -115,13 +115,13 @@ class KubeletLog:
             self._is_closed = True
         self._exit_reader.shutdown()
 
-    def on_start(self, at: Moment) -> None:
+    def on_start(self, at: ObservedTime) -> None:
         """Records that the injector has seen the container run again."""
         with self._changed:
             self._running_since_ns = at.ns
             self._record("started", at)
 
-    def on_stop(self, at: Moment, asked: str | None) -> None:
+    def on_stop(self, at: ObservedTime, asked: str | None) -> None:
         """Records that the injector has seen the container end. `asked` is set if a fault ended it."""
         with self._changed:
             self._stops.append(_Stop(at, asked, self._running_since_ns or 0))
@@ -149,12 +149,12 @@ class KubeletLog:
 
     def on_pod(self, pod: Object) -> None:
         """Records what is new in the status of the host's current pod, or of an earlier one."""
-        identity, now = Pod.of(pod), Moment(time.monotonic_ns())
+        identity, now = Pod.of(pod), ObservedTime(time.monotonic_ns())
         with self._changed:
             if _is_terminating(pod) and self._is_first("deleted", identity.uid):
                 # The kubelet may have heard of the deletion before we did.
                 reason = _condition(pod, "DisruptionTarget").get("reason") or pod["status"].get("reason", "")
-                self._record("deleted", Moment(now.ns - SECOND_NS, SECOND_NS), reason=reason)
+                self._record("deleted", ObservedTime(now.ns - SECOND_NS, SECOND_NS), reason=reason)
             # The status may get its address only after the first container has crashed.
             created = self._created.setdefault(identity.uid, now)
             if identity.addresses and self._is_first("replaced", identity.uid):
@@ -167,7 +167,7 @@ class KubeletLog:
             if is_live(pod) or identity.uid == self._pod["metadata"]["uid"]:
                 self._record_state(pod, now)
 
-    def _record_state(self, pod: Object, now: Moment) -> None:
+    def _record_state(self, pod: Object, now: ObservedTime) -> None:
         """Records the pod's readiness, and what it is waiting for, if these have changed."""
         is_ready = _condition(pod, "Ready").get("status") == "True"
         waiting = self._status(pod).get("state", {}).get("waiting") or _condition(pod, "PodScheduled")
@@ -204,7 +204,7 @@ class KubeletLog:
             grace_s=pod["spec"]["terminationGracePeriodSeconds"],
         )
 
-    def _take_stop(self, end: Object) -> tuple[Moment, str | None]:
+    def _take_stop(self, end: Object) -> tuple[ObservedTime, str | None]:
         """Returns when a container ended and how a fault asked for that, as the injector saw it if it did."""
         finished, started = self._moment(end["finishedAt"]), self._moment(end.get("startedAt") or end["finishedAt"])
         lag_ns = INJECTOR_LAG_S * SECOND_NS
@@ -225,13 +225,13 @@ class KubeletLog:
                 return found[0].at, found[0].asked
             latest_ns = min(time.monotonic_ns(), finished.ns + finished.error_ns)
             if self._running_since_ns is not None and not seems_running():  # the next container is already running
-                return Moment(min(latest_ns, self._running_since_ns - 1), SECOND_NS), None
+                return ObservedTime(min(latest_ns, self._running_since_ns - 1), SECOND_NS), None
             self._running_since_ns = None
             if self._monitor.processes.all_running([self._host]):  # its log has said so
                 self._monitor.report(self._host, "stopped", {}, controller_ns=latest_ns, error_ns=SECOND_NS)
-            return Moment(latest_ns, SECOND_NS), None
+            return ObservedTime(latest_ns, SECOND_NS), None
 
-    def _suspected_probe(self, pod: Object, end: Object, stopped: Stopped) -> tuple[Probe | None, int | None]:
+    def _suspected_probe(self, pod: Object, end: Object, stopped: Stopped) -> tuple[KubeletProbe | None, int | None]:
         """Returns a probe that may have killed the container that just ended, and its number of failures if known."""
         if end.get("startedAt") == end["finishedAt"]:
             return None, None  # too short for a probe, and asking the kubelet would make us fall behind a crash loop
@@ -269,7 +269,7 @@ class KubeletLog:
                     return list(map(_shortened, exits.quoted_lines([masking.masked(text) for _, text in lines])))
         return []
 
-    def _record(self, event: KubeletEvent, at: Moment, message: str = "", **fields: Any) -> None:
+    def _record(self, event: KubeletEvent, at: ObservedTime, message: str = "", **fields: Any) -> None:
         """Writes a `kubelet` op, and logs it unless it is routine."""
         # A secret that the truncation has cut in two would no longer be recognized.
         message = " ".join(masking.masked(message).split())[:MESSAGE_CHARS_MAX]
@@ -281,10 +281,10 @@ class KubeletLog:
         if event in ("killing", "exited", "waiting", "replaced") and not op.exit.asked:
             self._monitor.log(op.describe())
 
-    def _moment(self, timestamp: str) -> Moment:
+    def _moment(self, timestamp: str) -> ObservedTime:
         """Converts a timestamp of the node to the middle of its second."""
         whole_s = int(datetime.fromisoformat(timestamp).timestamp())
-        return Moment(whole_s * SECOND_NS + SECOND_NS // 2 - self.wall_offset_ns, SECOND_NS // 2)
+        return ObservedTime(whole_s * SECOND_NS + SECOND_NS // 2 - self.wall_offset_ns, SECOND_NS // 2)
 
     def _is_first(self, event: str, uid: str) -> bool:
         """Returns True the first time that it is called for this event of a pod or container."""
@@ -300,11 +300,11 @@ class KubeletLog:
         """Returns the status of the server's container, or {} if it has none yet."""
         return _find(pod["status"].get("containerStatuses", []), "name", self._container)
 
-    def _probes(self, pod: Object) -> dict[str, Probe]:
+    def _probes(self, pod: Object) -> dict[str, KubeletProbe]:
         """Returns the probes of the server's container by name."""
         return probes.probes_of(self._spec(pod))
 
-    def _fatal_probes(self, pod: Object) -> list[Probe]:
+    def _fatal_probes(self, pod: Object) -> list[KubeletProbe]:
         """Returns the probes whose failure makes the kubelet kill the server's container."""
         return [probe for name, probe in self._probes(pod).items() if name != "readiness"]
 

@@ -6,7 +6,7 @@ import logging
 import re
 from collections import Counter
 
-from onethrone.checker.kubelet_op import Probe
+from onethrone.checker.kubelet_op import KubeletProbe
 from onethrone.harness import masking
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.pods import Pod
@@ -17,10 +17,10 @@ ACTION_CHARS_MAX = 100
 DEADLINE_S = 10.0
 
 
-def probes_of(container: Object) -> dict[str, Probe]:
+def probes_of(container: Object) -> dict[str, KubeletProbe]:
     """Returns the probes in a container's spec by name. The API server has filled in their defaults."""
     return {
-        name: Probe(name, _action(spec), spec["periodSeconds"], spec["timeoutSeconds"], spec["failureThreshold"])
+        name: KubeletProbe(name, _action(spec), spec["periodSeconds"], spec["timeoutSeconds"], spec["failureThreshold"])
         for name in ("liveness", "startup", "readiness")
         if (spec := container.get(f"{name}Probe"))
     }

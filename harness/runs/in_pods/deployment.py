@@ -12,7 +12,7 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.kubernetes import pods
 from onethrone.harness.kubernetes.kubectl import KubectlFailed, Object
-from onethrone.harness.kubernetes.kubelet import KubeletLog, Moment
+from onethrone.harness.kubernetes.kubelet import KubeletLog, ObservedTime
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.attach import LOG_STREAMER, POLLER, AttachedDeployment
@@ -101,13 +101,13 @@ class PodDeployment(AttachedDeployment):
         if host in self._kubelet_logs:
             self._kubelet_logs[host].on_event(event)
 
-    def _read_node_clock(self, host: str, host_ns: int) -> Moment:
+    def _read_node_clock(self, host: str, host_ns: int) -> ObservedTime:
         """Converts a time on a host's monotonic clock, and tells the host's `KubeletLog` how to read its wall clock."""
         injector = self._injectors[host]
         try:
-            moment = Moment(*injector.clock.to_controller_time(host_ns))
+            moment = ObservedTime(*injector.clock.to_controller_time(host_ns))
         except TimeUnknown:
-            return Moment(time.monotonic_ns())
+            return ObservedTime(time.monotonic_ns())
         if (wall_ns := injector.wall_clock.at(host_ns)) is not None:
             self._kubelet_logs[host].wall_offset_ns = wall_ns - moment.ns
         return moment

@@ -22,7 +22,7 @@ _BUNDLES = "io.containerd.runtime.v2.task/k8s.io"
 _ANNOTATION = "io.kubernetes.cri."
 
 
-class Container(NamedTuple):
+class NodeContainer(NamedTuple):
     """A running container. Only a sandbox has a `pod_id`, and only the other containers have a `name`."""
 
     sandbox_id: str
@@ -31,7 +31,7 @@ class Container(NamedTuple):
     process: linux.Identity
 
 
-def sandbox_of(pod_id: str) -> Container | None:
+def sandbox_of(pod_id: str) -> NodeContainer | None:
     """Returns the pod's sandbox, or None if it is not running on this node."""
     return next((container for container in _containers() if container.pod_id == pod_id), None)
 
@@ -46,7 +46,7 @@ def first_process(pod_id: str, name: str) -> linux.Identity | None:
     return None
 
 
-def _containers() -> Iterator[Container]:
+def _containers() -> Iterator[NodeContainer]:
     """Yields the containers that have started on this node. Some may have just exited."""
     for folder in STATE_FOLDERS:
         for bundle in Path(NODE_ROOT, folder, _BUNDLES).glob("*"):
@@ -55,13 +55,13 @@ def _containers() -> Iterator[Container]:
 
 
 @functools.lru_cache(maxsize=1024)
-def _read_bundle(bundle: Path) -> Container:
+def _read_bundle(bundle: Path) -> NodeContainer:
     """Describes the container of a bundle. Raises OSError or ValueError unless its own program has started."""
     process = linux.identity(int((bundle / "init.pid").read_text()))
     if process is None or Path("/proc/%d/comm" % process.pid).read_bytes().startswith(b"runc:"):
         raise ProcessLookupError
     annotations = json.loads((bundle / "config.json").read_bytes()).get("annotations", {})
-    return Container(
+    return NodeContainer(
         sandbox_id=annotations.get(_ANNOTATION + "sandbox-id", ""),
         pod_id=os.path.basename(annotations.get(_ANNOTATION + "sandbox-log-directory", "")),
         name=annotations.get(_ANNOTATION + "container-name", ""),
