@@ -153,7 +153,8 @@ class NemesisDriver:
             always_awaits_recovery: Whether the recovery phases wait for the cluster even in a schedule with fixed
                 times, which cannot know how long the kubelet will take. Requires `watch`.
             has_lost_control: If this returns True, the schedule ends at once and its faults are undone.
-            fills_time_limit: Whether the faults last until the time limit, so that a long wait displaces some.
+            fills_time_limit: Whether the faults last until the time limit, so that a long wait displaces some. If not,
+                the time spent waiting for the kubelet is added to the limit.
         """
         self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=hosts_start_faults)
         self._schedule = schedule
@@ -389,11 +390,13 @@ class NemesisDriver:
         `needs_replicas`, see `Watch.outcome`.
         """
         assert self._watch is not None
-        outcome, for_applications_s = self._await_outcome(entry, self._watch, needs_replicas)
+        outcome, for_applications_s, for_kubelet_s = self._await_outcome(entry, self._watch, needs_replicas)
         if entry.begins_round or outcome == DEADLINE_PASSED:
             self._check_for_failure(entry)
         waited_s = max(0.0, time.monotonic() - due)
         exempt_s = min(waited_s, for_applications_s) if self._extends_for_applications else 0.0
+        if not self._fills_time_limit:
+            exempt_s = min(waited_s, exempt_s + for_kubelet_s)
         self._progress.extend(exempt_s)
         if not outcome:
             return waited_s, exempt_s
@@ -412,29 +415,32 @@ class NemesisDriver:
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s, exempt_s
 
-    def _await_outcome(self, entry: TimelineEntry, watch: RunWatch, needs_replicas: bool) -> tuple[str, float]:
+    def _await_outcome(self, entry: TimelineEntry, watch: RunWatch, needs_replicas: bool) -> tuple[str, float, float]:
         """Waits for the cluster and applications to recover as `entry` requires, and announces slow applications.
 
-        Returns (outcome, seconds spent waiting only for applications). The outcome is "" if the wait was abandoned
-        because the run is ending.
+        Returns (outcome, seconds spent waiting only for applications, seconds spent waiting for the kubelet). The
+        outcome is "" if the wait was abandoned because the run is ending.
         """
-        for_applications_s, is_announced, polled = 0.0, False, time.monotonic()
+        for_applications_s = for_kubelet_s = 0.0
+        is_announced, polled = False, time.monotonic()
         began, long_s = polled, max(self._detect_s, LONG_WAIT_MIN_S) * LONG_WAIT
         if self._is_wait_needless(entry, 0.0):
-            return "", 0.0
+            return "", 0.0, 0.0
         while self._awaits_change(entry) or not (outcome := watch.outcome(needs_replicas)):
-            self._awaits_kubelet()
+            awaits_kubelet = self._awaits_kubelet()
             if polled - began > long_s:
                 self._check_for_failure(entry)
             if self._ends_within(POLL_S) or self._is_wait_needless(entry, time.monotonic() - began):
-                return "", for_applications_s
+                return "", for_applications_s, for_kubelet_s
             previous, polled = polled, time.monotonic()
-            if awaited := watch.awaited_applications:
+            if awaits_kubelet:
+                for_kubelet_s += polled - previous
+            elif awaited := watch.awaited_applications:
                 for_applications_s += polled - previous
                 if for_applications_s > APPLICATION_NOTICE_S and not is_announced:
                     is_announced = True
                     self._progress.announce(_describe_wait(entry, awaited))
-        return outcome, for_applications_s
+        return outcome, for_applications_s, for_kubelet_s
 
     def _awaits_change(self, entry: TimelineEntry) -> bool:
         """Returns True if the entry begins a new round of faults, but must first wait for a membership change.

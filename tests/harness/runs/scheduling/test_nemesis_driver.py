@@ -8,9 +8,11 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from onethrone.checker.history import Op, read
 from onethrone.harness.hosts.injector_client import InjectorAnswer
@@ -468,3 +470,40 @@ def test_recovery_waits_for_a_triggered_fault_that_answers_late(tmp_path: Path) 
     record.close()
     order = [op.value.get("phase") or op.value["step"] for op in read(tmp_path / "history.jsonl")]
     assert order.index("start") < order.index("majority")
+
+
+@pytest.mark.parametrize(
+    ("pods", "fills_time_limit", "fault_count"), [(["n1"], False, 2), (["n1"], True, 1), ([], False, 1)]
+)
+def test_a_slow_pod_does_not_cost_a_default_run_its_last_scenario(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pods: list[str], fills_time_limit: bool, fault_count: int
+) -> None:
+    class SlowFirstWait:
+        awaited_applications = late_applications = ()
+        skipped_s = 0.0
+
+        def outcome(self, needs_replicas: bool) -> str:
+            return "converged" if self.skipped_s else ""
+
+        def awaited_pods(self) -> list[str]:
+            self.skipped_s = 1000.0
+            return pods
+
+        def is_late(self) -> bool:
+            return False
+
+        def catch_up(self) -> None:
+            pass
+
+    watch: Any = SlowFirstWait()
+    clock = SimpleNamespace(**vars(time) | {"monotonic": lambda: time.monotonic() + watch.skipped_s})
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.time", clock)
+    faults = [FaultSpec(f"f{n}", "pause", 0.02 * n, 0.01, "all", after="converged") for n in (1, 2)]
+    schedule = replace(Schedule.fault_phase_only(faults, servers=3, end_s=0.1), limit_s=600)
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    options: dict[str, Any] = {"watch": watch, "fills_time_limit": fills_time_limit}
+    driver = NemesisDriver(schedule, lambda orders, _: yes(orders), addresses, record, monitor, progress, **options)
+    driver.run()
+    record.close()
+    assert len(driver.cursor.recorded().faults) == fault_count
