@@ -257,8 +257,9 @@ def kubernetes_problems(plan: Plan) -> list[Problem]:
     result = [*table_problems(plan.kubernetes), *_leader_source_problems(plan)]
     if plan.attach.enabled:
         result.append(Problem("attach", "", "remove this table; to test running pods, set [kubernetes] namespace"))
-    for key, default in msgspec.structs.asdict(HostsPlan()).items():
-        if key not in ("names", "ssh", "directory") and getattr(plan.hosts, key) != default:
+    allowed = HostsPlan(names=plan.hosts.names, ssh=plan.hosts.ssh, directory=plan.hosts.directory)
+    for key, value in msgspec.structs.asdict(allowed).items():
+        if getattr(plan.hosts, key) != value:
             result.append(Problem("hosts", key, "remove this; on Kubernetes, the pods are the hosts"))
     fixed = f"remove this; {plan.why_not_configurable}"
     result += [Problem("ensemble", key, fixed) for key, value in msgspec.structs.asdict(plan.ensemble).items() if value]
