@@ -38,8 +38,10 @@ def test_split_lines_and_half_written_entries_are_joined(tmp_path: Path) -> None
 
 def test_no_line_is_lost_or_repeated_across_a_rotation_and_a_restart(tmp_path: Path) -> None:
     append(tmp_path / "8.log", f"{PREFIX} F from an earlier start\n")
+    (tmp_path / "9.log").touch()
+    output = logs.follow(tmp_path, from_start=False)
+    assert read(output) == ""
     append(tmp_path / "9.log", f"{PREFIX} F one\n")
-    output = logs.follow(tmp_path, from_start=True)
     assert read(output) == "one\n"
 
     rotated = (tmp_path / "9.log").rename(tmp_path / "9.log.20270101-174037")
