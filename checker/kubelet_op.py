@@ -12,6 +12,8 @@ from onethrone.checker.units import Seconds
 KubeletEvent = Literal[
     "ready", "not-ready", "probe-failed", "killing", "stopped", "exited", "waiting", "started", "deleted", "replaced"
 ]
+TEMPORARY_VOLUMES = frozenset({"emptyDir", "ephemeral"})
+"""The types of volumes that are deleted with their pod."""
 
 
 class KubeletProbe(msgspec.Struct, frozen=True):

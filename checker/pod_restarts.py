@@ -13,6 +13,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import ViolationType
+from onethrone.checker.kubelet_op import TEMPORARY_VOLUMES
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, format_duration, seconds
 
@@ -107,4 +108,14 @@ def describe(table: Table) -> list[str]:
         own = [run for run in ended if run.host == host and kubelet.ended_by(table, run) == "itself"]
         if own:
             clauses.append(f"{host} exited by itself {plural(len(own), 'time')}")
-    return clauses
+    return [*clauses, *_describe_lost_volumes(table)]
+
+
+def _describe_lost_volumes(table: Table) -> Iterator[str]:
+    """Yields a clause about the members that came back in a new pod with only empty volumes, if there are any."""
+    new_pods = [op.value for host in table.run.ensemble for op in kubelet.ops_of(table, host, "replaced")]
+    emptied = [pod for pod in new_pods if pod.volumes and TEMPORARY_VOLUMES.issuperset(pod.volumes.values())]
+    if emptied:
+        hosts = join_with_and(sorted({pod.host for pod in emptied}))
+        mounts = join_with_and([f"{path} ({volume_type})" for path, volume_type in emptied[0].volumes.items()])
+        yield f"{hosts} came back in a new pod with nothing in {mounts}"

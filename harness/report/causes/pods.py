@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from onethrone.checker.history import Op
+from onethrone.checker.kubelet_op import TEMPORARY_VOLUMES
 from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.causes.lines import Diagnosis, ExplanationLine, Scope, in_quotes
 from onethrone.harness.report.causes.record import Group
 from onethrone.nemesis.formatting import join_names
 
-_TEMPORARY_VOLUMES = {"emptyDir", "ephemeral"}
 _OF_ONE_SERVER = ("crash", "cannot-start", "not-following", "not-caught-up", "did-not-rejoin")
 """The codes of findings that only the loss of that server's own data can explain."""
-_NEED_DATA = ("durability", "linearizable", "leader-history")
+_NEED_DATA = ("durability", "linearizable", "linearizable-reads", "leader-history", "epochs", "votes", "availability")
 """The guarantees that the loss of any server's data can break."""
 _APPLICATION_LOSS = "application-write-lost-by-cluster"
 
@@ -54,7 +54,7 @@ def with_pod_events(cause: Diagnosis, group: Group, violation: ViolationRecord) 
 
 def _is_emptied(op: Op) -> bool:
     """Returns True if the op is about a new pod, none of whose volumes has outlived the old pod."""
-    return op.value.event == "replaced" and _TEMPORARY_VOLUMES.issuperset(op.value.volumes.values())
+    return op.value.event == "replaced" and TEMPORARY_VOLUMES.issuperset(op.value.volumes.values())
 
 
 def _may_explain(op: Op, violation: ViolationRecord) -> bool:
