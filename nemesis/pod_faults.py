@@ -18,7 +18,7 @@ KILLS_MAX = 2
 _CLIENT_PORT = ("isolate-clients", "delay-clients", "reorder-clients", "corrupt-clients", "slow-store")
 _UNSUPPORTED_BY_REASON = {
     "Onethrone never disturbs a node, because other pods run on it": ("host-kill", "power-cut", "freeze", "host-clock"),
-    "Onethrone would have to start the server, but the kubelet does": ("clock", "disk-slow", "disk-failing"),
+    "Onethrone cannot instrument a server that the kubelet starts": ("clock", "disk-slow", "disk-failing"),
     "Onethrone never modifies or fills a pod's volumes": ("wipe", "restore", "truncate", "bitflip", "disk-full"),
     "Kubernetes manages DNS and pod addresses (delete-pod changes both)": ("dns", "new-address"),
     "Onethrone never scales a workload or changes its image": (*MEMBERSHIP_FAULT_TYPES, "upgrade", "rolling-upgrade"),

@@ -78,7 +78,8 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str, inspected: dict[Hashable,
             with open_cluster(probe, Progress(quiet=True)) as cluster:
                 inspected[key] = {host: cluster.capabilities[host] for host in cluster.servers}
         for run in runs:
-            fault_types = run.nemesis.faults or usual_fault_types(system)
+            usual = run.kubernetes.pod_traits.default_fault_types if run.kubernetes.enabled else None
+            fault_types = run.nemesis.faults or usual or usual_fault_types(system)
             reasons = dict(_unsupported_fault_types(fault_types, inspected[key]))
             if len(reasons) == len(set(fault_types)):
                 raise UsageError(
