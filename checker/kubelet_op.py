@@ -14,6 +14,8 @@ KubeletEvent = Literal[
 ]
 TEMPORARY_VOLUMES = frozenset({"emptyDir", "ephemeral"})
 """The types of volumes that are deleted with their pod."""
+INITIALIZING = "Init"
+"""The reason of `waiting` while one of the pod's init containers runs or keeps failing."""
 
 
 class KubeletProbe(msgspec.Struct, frozen=True):
@@ -50,10 +52,16 @@ class KubeletOp(msgspec.Struct, omit_defaults=True):
     address: str = ""
     volumes: dict[str, str] = {}
     """For `replaced`, the type of each volume in which the server can store data, by mount path."""
+    dns_needs_ready: bool = False
+    """For `replaced`, whether the pod's DNS name exists only while the pod is ready."""
+    created_after: tuple[str, ...] = ()
+    """For `deleted`, the pods that must be ready before an OrderedReady StatefulSet creates the replacement."""
 
     def describe(self) -> str:
         """Returns a sentence in the present tense, without a period."""
         host, probe = self.host, self.probe.describe() if self.probe else "probe"
+        if self.reason == INITIALIZING:
+            return f"{host} waits for {self.message}"
         sentences = {
             "ready": f"{host} becomes ready",
             "not-ready": f"{host} is not ready",

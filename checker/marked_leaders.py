@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator
 
 from onethrone.checker.facts import replicas
@@ -9,6 +10,7 @@ from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason
+from onethrone.checker.schema import ABORT_SIGNALS, Stopped
 
 STALE_LABEL_ADVICE = (
     "A Service that selects this label also sends requests to the old leader. Remove the label from a pod that is "
@@ -34,9 +36,12 @@ def count_failovers(table: Table) -> int:
     return count
 
 
-def may_exit(table: Table) -> Intervals:
+def may_exit(table: Table, stopped: Stopped) -> Intervals:
     """Returns when a server of an unknown system may exit on purpose, as most programs do when they lose a Lease."""
-    if not marker(table):
+    # A program may give up by calling abort() or panic(), but never means to make an invalid memory access.
+    has_bad_signal = stopped.signal_number in ABORT_SIGNALS and stopped.signal_number != signal.SIGABRT
+    has_runtime_error = any(line.startswith("panic: runtime error") for line in stopped.last_lines)
+    if not marker(table) or has_bad_signal or has_runtime_error:
         return NEVER
     return Intervals((fault.since, min(FOREVER, fault.until + table.run.convergence_ns)) for fault in table.faults)
 

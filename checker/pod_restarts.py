@@ -65,6 +65,24 @@ def check_probes(table: Table, findings: Findings) -> None:
         findings.append(finding, ["presence"])
 
 
+def check_probe_loops(table: Table, findings: Findings, kind: ViolationType) -> None:
+    """Adds a finding of this type for each member that a probe kept killing from the last fault until the run ended."""
+    if table.faults_at(table.stopping_at):
+        return
+    for host in sorted(table.run.ensemble.keys() & kubelet.pods(table)):
+        ended = [run for run in kubelet.containers(table, host) if run.end and run.since > kubelet.last_step_at(table)]
+        kills = [op for run in ended[-2:] if (op := kubelet.probe_kill(table, run)) and not _impairment(table, op)]
+        if len(kills) < 2 or not kubelet.keeps_exiting(table, host):
+            continue
+        if table.written.when("joined", of=host).recorded.overlapping(ended[-1].until + kubelet.NOTICE_NS, FOREVER):
+            continue
+        probe = kills[-1].value.probe
+        message = f"the {probe.describe()} kept killing {host} after it was started, even with all faults healed"
+        finding = findings.new(kind, message, [kills[-1].index], [host], kills[-1].time, killed_by_probe=1)
+        finding.advice = "Give the server enough time with a startup probe, and make no liveness probe need a peer"
+        findings.append(finding, ["presence", "absence"])
+
+
 def reasons(table: Table) -> Iterator[Reason]:
     """Yields an inconclusive reason for each pod that did not come back, or that a probe kills without any fault."""
     for host in kubelet.pods(table):

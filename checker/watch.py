@@ -34,7 +34,7 @@ Otherwise the wait ends as `DEADLINE_PASSED`. It always ends, at the latest afte
 times the longer of the failover and step-down deadlines. The allowance for DNS faults (`checker.facts.dns`) is added to
 all these times.
 
-On Kubernetes, a wait first lasts until the kubelet has restarted the pods (`checker.facts.kubelet.awaited`). The times
+On Kubernetes, a wait first lasts until the kubelet has restarted the pods (`checker.facts.pod_startup`). The times
 above count from then.
 
 Only full recovery waits again for a convergence that an earlier wait has shown cannot come (`checker.stuck_members`).
@@ -58,7 +58,7 @@ from typing import Final
 
 from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.application_watch import ApplicationWatch
-from onethrone.checker.facts import dns, kubelet, replicas, restarts
+from onethrone.checker.facts import dns, kubelet, pod_startup, replicas, restarts
 from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
@@ -136,7 +136,7 @@ class Watch(ABC):
     def __init__(self) -> None:
         self._live = LiveTable()
         self._stuck = StuckMembers(self._live)
-        self._missed_deadlines = 0
+        self._missed_deadlines = self._stuck_pods = 0
         self._needs_replicas = True
         """Whether a fault may follow the current wait at once, and need a replica that can be promoted."""
         self._waiting_ns: int | None = None
@@ -153,7 +153,7 @@ class Watch(ABC):
     @property
     def alarms(self) -> int:
         """How often something has happened that may be a failure, such as a missed deadline or a second leader."""
-        return self._live.alarms + self._missed_deadlines
+        return self._live.alarms + self._missed_deadlines + self._stuck_pods
 
     def outcome(self, now_ns: int, needs_replicas: bool = True) -> str:
         """Returns `CONVERGED` or `DEADLINE_PASSED` if the wait is over at run time `now_ns`, or "" to keep waiting.
@@ -163,6 +163,7 @@ class Watch(ABC):
         """
         if (run := self._live.run) is None:
             return ""
+        self._stuck_pods = len(pod_startup.stuck(self._live.table, now_ns - kubelet.LATE_NS))
         if self.awaited_pods(now_ns):
             self._live.step_at = now_ns  # the step is not complete until its pods run
             self.awaited_applications = []
@@ -192,7 +193,7 @@ class Watch(ABC):
     def awaited_pods(self, now_ns: int) -> list[str]:
         """Returns the pods that the kubelet has yet to restart, except those that the run has given up on."""
         run = self._live.run
-        return kubelet.awaited(self._live.table, now_ns) if run and run.kubernetes else []
+        return pod_startup.awaited(self._live.table, now_ns) if run and run.kubernetes else []
 
     def _end_wait_for_applications(self) -> None:
         """Notes which applications the wait gave up on, and prepares their watches for the next wait."""

@@ -39,7 +39,7 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise, takewhile
 from typing import Any, Final, Literal, NamedTuple
 
-from onethrone.checker import marked_leaders, pod_restarts, reported_errors
+from onethrone.checker import marked_leaders, pod_restarts, reported_errors, stuck_pods
 from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.facts import dns, kubelet, members
 from onethrone.checker.facts.fact import Fact
@@ -115,6 +115,8 @@ def check(table: Table) -> Result:
             _check_last_boot(table, findings, host)
     _check_restart_loops(table, findings)
     pod_restarts.check_probes(table, findings)
+    pod_restarts.check_probe_loops(table, findings, CANNOT_START)
+    stuck_pods.check(table, findings)
     result = findings.result(_stats(exits), reasons)
     result.stats["crashes"] = len(_crashes(result)) + result.more_violations
     result.dns_outages = list(_dns_outages(table, exits))[:VIOLATIONS_MAX]
@@ -295,7 +297,9 @@ def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
     if _attempted(table, host, "broken", "data", "name").touches(op.earliest, op.latest):
         return "explained"
     permitted = [_permitted(table, fault_type) for fault_type in op.value.permitted_by]
-    if union([*permitted, marked_leaders.may_exit(table)]).touches(op.earliest, op.latest):
+    if op.value.is_abort or op.value.is_sigkill or not is_rejoining:  # a failed start counts toward `cannot-start`
+        permitted.append(marked_leaders.may_exit(table, op.value))
+    if union(permitted).touches(op.earliest, op.latest):
         return "by_design"
     if _may_be_outsider(table, op):
         return "non_members"
@@ -601,7 +605,7 @@ GUARANTEE = Guarantee(
     ),
     category="safety",
     check=check,
-    violation_types=(CRASH, CANNOT_START, RESTART_LOOP, pod_restarts.PROBE_KILL),
+    violation_types=(CRASH, CANNOT_START, RESTART_LOOP, pod_restarts.PROBE_KILL, stuck_pods.POD_STUCK),
     presumed=True,
     per_group=False,
     stat_labels={**COUNTED, "children": "other child process exits", "first_child": "first child process exit"},

@@ -22,12 +22,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.checker.kubelet_op import KubeletEvent, KubeletOp, KubeletProbe
+from onethrone.checker.kubelet_op import INITIALIZING, KubeletEvent, KubeletOp, KubeletProbe
 from onethrone.checker.schema import Stopped
 from onethrone.harness import describe_unexpected, masking
 from onethrone.harness.kubernetes import probes
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.pods import Pod, containers_of, is_live
+from onethrone.harness.kubernetes.start_rules import StartRules, unfinished_init_container
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.systems.logs import log_layout
 from onethrone.nemesis.injector.server import exits
@@ -75,6 +76,7 @@ class KubeletLog:
         host: str,
         pod: Object,
         container: str,
+        rules: StartRules,
         kubectl: Kubectl,
         monitor: ClusterMonitor,
         on_error: Callable[[str], None],
@@ -82,6 +84,7 @@ class KubeletLog:
         self._host = host
         self._pod = pod
         self._container = container
+        self._rules = rules
         self._kubectl = kubectl
         self._monitor = monitor
         self._on_error = on_error
@@ -154,13 +157,21 @@ class KubeletLog:
             if _is_terminating(pod) and self._is_first("deleted", identity.uid):
                 # The kubelet may have heard of the deletion before we did.
                 reason = _condition(pod, "DisruptionTarget").get("reason") or pod["status"].get("reason", "")
-                self._record("deleted", ObservedTime(now.ns - SECOND_NS, SECOND_NS), reason=reason)
+                at = ObservedTime(now.ns - SECOND_NS, SECOND_NS)
+                self._record("deleted", at, reason=reason, created_after=self._rules.created_after)
             # The status may get its address only after the first container has crashed.
             created = self._created.setdefault(identity.uid, now)
             if identity.addresses and self._is_first("replaced", identity.uid):
                 self._pod = pod
                 volumes = _volume_types(pod, self._spec(pod))
-                self._record("replaced", created, node=identity.node, address=identity.addresses[0], volumes=volumes)
+                self._record(
+                    "replaced",
+                    created,
+                    node=identity.node,
+                    address=identity.addresses[0],
+                    volumes=volumes,
+                    dns_needs_ready=self._rules.dns_needs_ready,
+                )
             for end in self._ends(pod):
                 if self._is_first("exited", end["containerID"]) and not self._is_closed:
                     self._exit_reader.submit(self._try_to_record_exit, pod, end)
@@ -171,6 +182,8 @@ class KubeletLog:
         """Records the pod's readiness, and what it is waiting for, if these have changed."""
         is_ready = _condition(pod, "Ready").get("status") == "True"
         waiting = self._status(pod).get("state", {}).get("waiting") or _condition(pod, "PodScheduled")
+        if waiting.get("reason") == "PodInitializing" and (name := unfinished_init_container(pod)):
+            waiting = {"reason": INITIALIZING, "message": f"its init container {name}"}
         if is_ready != self._latest.get("ready"):
             self._record("ready" if is_ready else "not-ready", now)
         if waiting.get("reason") and waiting != self._latest.get("waiting"):

@@ -57,6 +57,7 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     "epoch-not-accepted": servers.epoch_not_accepted,
     **dict.fromkeys(["crash", "cannot-start"], servers.crash),
     "probe-kill": pods.probe_kill,
+    "pod-stuck": pods.stuck,
     "restart-loop": servers.restart_loop,
     "service-unhealthy": services.unhealthy,
     "service-stayed-down": services.stayed_down,
@@ -137,6 +138,8 @@ def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explan
     group, proof, reasoning = record.group_of(violation), record.proof(violation), DIAGNOSERS.get(violation.code)
     if violation.explained_by == DNS_FAULT:
         reasoning = waits.dns_outage
+    if "killed_by_probe" in violation.numbers:
+        reasoning = pods.probe_kill
     cause = reasoning(group, violation, proof) if reasoning and proof else None
     if cause is None:
         cause = servers.generic_diagnosis(group, violation, proof)

@@ -50,11 +50,11 @@ def killed(until: float = 12) -> HistoryBuilder:
     return builder
 
 
-def checked(builder: HistoryBuilder, folder: Path) -> Verdict:
-    builder.phase("end", at=200)
+def checked(builder: HistoryBuilder, folder: Path, end_s: float = 200) -> Verdict:
+    builder.phase("end", at=end_s)
     for host in builder.hosts:
-        builder.read_all(host, [[1, 5]], at=200.1)
-    builder.end(at=201)
+        builder.read_all(host, [[1, 5]], at=end_s + 0.1)
+    builder.end(at=end_s + 1)
     return builder.check(folder)
 
 

@@ -80,3 +80,16 @@ def test_a_server_may_exit_only_soon_after_a_fault(tmp_path: Path, exit_at: int,
     builder.started("n1", exit_at + 1)
     builder.streams("n1", "n2", exit_at + 2)
     assert findings(builder.finish().check(tmp_path)) == expected
+
+
+@pytest.mark.parametrize(
+    ("code", "line", "is_crash"),
+    [(139, "", True), (2, "panic: runtime error: index out of range", True), (2, "panic: lost the lease", False)],
+)
+def test_no_fault_excuses_a_memory_error(tmp_path: Path, code: int, line: str, is_crash: bool) -> None:
+    builder = labeled()
+    builder.hit([{"paused": ["n3"]}], 10, 20)
+    builder.add("n3", "info", "stopped", {"how": "exit", "code": code, "pid": 7, "last_lines": [line]}, at=21)
+    builder.started("n3", 22)
+    builder.streams("n3", "n1", 23)
+    assert findings(builder.finish().check(tmp_path)) == ([("crash", "failure")] if is_crash else [])

@@ -10,7 +10,7 @@ from typing import Any
 
 from onethrone.checker.schema import RunOp
 from onethrone.harness.hosts.host_clock import TimeUnknown
-from onethrone.harness.kubernetes import pods
+from onethrone.harness.kubernetes import pods, start_rules
 from onethrone.harness.kubernetes.kubectl import KubectlFailed, Object
 from onethrone.harness.kubernetes.kubelet import KubeletLog, ObservedTime
 from onethrone.harness.plan.schema import Plan
@@ -64,11 +64,13 @@ class PodDeployment(AttachedDeployment):
     def _open_kubelet_logs(self) -> None:
         """Prepares to record the `kubelet` ops of each pod under test. Raises KubectlFailed."""
         kubectl = self._pods.kubectl
+        objects = kubectl.get("statefulsets,services")["items"]
         for pod in kubectl.get("pods")["items"]:
             host = self._pods.host_of(pod["metadata"]["uid"])
             if host in self._attached_hosts:
                 container, fail = self._pods.current[host].container, partial(self.intake.fail, host)
-                self._kubelet_logs[host] = KubeletLog(host, pod, container, kubectl, self._monitor, fail)
+                rules = start_rules.rules_of(pod, objects)
+                self._kubelet_logs[host] = KubeletLog(host, pod, container, rules, kubectl, self._monitor, fail)
         self._pod_listeners.append(lambda host, pod: self._kubelet_logs[host].on_pod(pod))
 
     def _observe(self, stack: contextlib.ExitStack) -> None:

@@ -477,7 +477,9 @@ class NemesisDriver:
         if slow := [pod for pod, since in self._pods_awaited_since.items() if now - since > KUBELET_NOTICE_S]:
             self._pods_awaited_since |= dict.fromkeys(slow, math.inf)
             limit_s = kubelet.WAIT_MAX_NS / 1e9
-            self._progress.announce(f"waiting for the kubelet to restart {join_names(slow)} (at most {limit_s:.0f} s)")
+            self._progress.announce(
+                f"waiting for Kubernetes to bring {join_names(slow)} back (can take {limit_s:.0f} s)"
+            )
         return bool(pods)
 
     def _awaited(self) -> set[str]:
