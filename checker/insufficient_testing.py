@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from onethrone.checker import catalog, marked_leaders, pod_restarts, run_stats
-from onethrone.checker.facts import clients, members, services, uncertainties
+from onethrone.checker.facts import clients, members, services, uncertainties, voter_counts
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.fact import IMPAIRING
 from onethrone.checker.facts.faults import RecordedFault
@@ -65,6 +65,7 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     yield from members.reasons(table)
     yield from services.reasons(table)
     yield from pod_restarts.reasons(table)
+    yield from voter_counts.reasons(table)
     if table.run.faults_known:
         if table.run.lease is None:
             yield from _server_reasons(table)

@@ -18,6 +18,7 @@ from onethrone.checker.facts import (
     sizes,
     starvation,
     uncertainties,
+    voter_counts,
 )
 from onethrone.checker.facts.faults import find_faults
 from onethrone.checker.facts.record import HistoryRecord
@@ -46,6 +47,7 @@ UNCERTAINTY_SOURCES = (
     members.uncertainties,
     services.uncertainties,
     kubelet.uncertainties,
+    voter_counts.uncertainties,
 )
 _NO_RUN = Op(0, 0, "controller", "info", "run", {"ensemble": {"": {"sid": 0}}, "settings": {}, "faults_known": False})
 """A placeholder for a `run` op that cannot be read."""

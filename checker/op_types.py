@@ -30,6 +30,7 @@ from onethrone.checker.schema import (
     State,
     Stopped,
     Stored,
+    VotersOp,
     Want,
     WorkReport,
 )
@@ -44,6 +45,7 @@ CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "connected": ConnectedOp,
     "health": HealthOp,
     "kubelet": KubeletOp,
+    "voters": VotersOp,
     "reconfigure": Reconfigure,
     "end": End,
 }

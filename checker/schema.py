@@ -977,6 +977,12 @@ class HealthOp(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"exited with code {self.code} and {printed}"
 
 
+class VotersOp(msgspec.Struct):
+    """The value of `voters`: a server on Kubernetes has logged that the cluster now has this many voters."""
+
+    count: Count
+
+
 class ConnectedOp(msgspec.Struct):
     """The value of `connected`: a host was first seen with a connection `to` the host of a service."""
 

@@ -58,7 +58,7 @@ from typing import Final
 
 from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.application_watch import ApplicationWatch
-from onethrone.checker.facts import dns, kubelet, pod_startup, replicas, restarts
+from onethrone.checker.facts import dns, kubelet, pod_startup, replicas, restarts, voter_counts
 from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
@@ -164,7 +164,7 @@ class Watch(ABC):
         if (run := self._live.run) is None:
             return ""
         self._stuck_pods = len(pod_startup.stuck(self._live.table, now_ns - kubelet.LATE_NS))
-        if self.awaited_pods(now_ns):
+        if self.awaited_pods(now_ns) or (run.kubernetes and voter_counts.is_awaited(self._live.table, now_ns)):
             self._live.step_at = now_ns  # the step is not complete until its pods run
             self.awaited_applications = []
             return ""

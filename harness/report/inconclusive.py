@@ -87,6 +87,10 @@ EXPLANATIONS = {
         "A probe kept killing a pod after all faults were healed.",
         "If the server only needs longer to start, add a startup probe, or raise the probe's failureThreshold.",
     ),
+    "voters-changed": (
+        "The cluster changed its own voters, so its quorum was unknown.",
+        "Turn off whatever removes members, such as Autopilot's cleanup_dead_servers or a preStop hook.",
+    ),
     "maybe-probe": (
         "A server exited, and it is unknown whether a probe killed it.",
         "Read the end of its log. With permission to get nodes/proxy, Onethrone can also count the probe's failures.",

@@ -270,3 +270,35 @@ def test_init_containers_that_need_peers_are_awaited_after_the_partition(
     kubelet(builder, "waiting", 20, reason=reason)
     watch.feed(builder.ops)
     assert bool(watch.awaited_pods(now_s * 10**9)) == is_awaited
+
+
+@pytest.mark.parametrize(
+    ("counts", "follows_at", "outcome"),
+    [
+        ({}, 150, "failed"),
+        ({14: 2, 15: 3}, 15, "passed"),
+        ({14: 2, 151: 3}, 150, "inconclusive"),
+        ({14: 2}, 15, "inconclusive"),
+        ({8: 2, 9: 3}, 150, "failed"),
+    ],
+)
+def test_a_deadline_proves_nothing_while_the_cluster_has_removed_a_voter(
+    tmp_path: Path, counts: dict[int, int], follows_at: int, outcome: str
+) -> None:
+    builder = killed()
+    kubelet(builder, "started", 14)
+    builder.started("n1", 14.1)
+    builder.state("n1", at=14.2)
+    builder.follow("n1", "n2", 2, follows_at)
+    for at, count in counts.items():
+        builder.add("controller", "info", "voters", {"count": count}, at=at)
+    assert checked(builder, tmp_path).outcome == outcome
+
+
+@pytest.mark.parametrize(("count", "now_s", "is_waiting"), [(2, 60, True), (3, 60, False), (2, 200, False)])
+def test_a_run_waits_a_limited_time_for_a_removed_voter(count: int, now_s: int, is_waiting: bool) -> None:
+    builder, watch = killed(), ConvergenceWatch(detect_s=0.2)
+    returns(builder, 14)
+    builder.add("controller", "info", "voters", {"count": count}, at=15)
+    watch.feed(builder.ops)
+    assert (not watch.outcome(now_s * 10**9)) == is_waiting

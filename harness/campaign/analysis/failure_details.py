@@ -26,6 +26,7 @@ from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, Fol
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.filesystem import files
+from onethrone.harness.plan.file import is_on_kubernetes
 from onethrone.harness.report import next_steps as steps
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
 from onethrone.harness.report.next_steps import KnownFinding, NextStep
@@ -308,9 +309,9 @@ def _test_commands(campaign: Path, cases: list[SmallestCase], fix: str, system: 
         own = (path for path in sorted(test.parent.parent.glob("*.toml")) if path.name != "plan.toml")
         command = ["pytest", str(test), "--onethrone-system", f"{next(own, system)}@{fix}"]
         yield NextStep(f"{steps.TRY_FIX} ({plural(quickest.test_runs, 'run')})", shlex.join(command))
-    yield NextStep(
-        f"Run the regression test for the {quickest.case.guarantee} violation", shlex.join(["pytest", str(test)])
-    )
+    consent = ["--onethrone-allow-context=YOUR_CONTEXT"] if is_on_kubernetes(test.parent.parent) else []
+    command = ["pytest", str(test), *consent]
+    yield NextStep(f"Run the regression test for the {quickest.case.guarantee} violation", shlex.join(command))
 
 
 def known_findings(campaign: Path, runs: Mapping[str, str]) -> dict[str, KnownFinding]:

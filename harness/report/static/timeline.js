@@ -64,7 +64,9 @@ const drawName = (text, y, color, height, bold) => {
   ctx.fillStyle = color;
   if (!shortened.has(text)) {
     let shown = text;
-    while (shown.length > 2 && ctx.measureText(shown).width > size.gutter - 14) shown = `${shown.slice(0, -2)}…`;
+    const [, name, number] = text.match(/^(.*?)(\d{0,3})$/s); // pods differ only in their final number
+    for (let kept = name.length - 1; kept > 0 && ctx.measureText(shown).width > size.gutter - 14; kept -= 1)
+      shown = `${name.slice(0, kept)}…${number}`;
     shortened.set(text, shown);
   }
   ctx.fillText(shortened.get(text), 12, y);

@@ -10,6 +10,7 @@ from typing import Any
 
 from onethrone.checker.schema import RunOp
 from onethrone.harness.hosts.host_clock import TimeUnknown
+from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.kubernetes import pods, start_rules
 from onethrone.harness.kubernetes.kubectl import KubectlFailed, Object
 from onethrone.harness.kubernetes.kubelet import KubeletLog, ObservedTime
@@ -21,6 +22,7 @@ from onethrone.harness.runs.in_pods.active_faults import ActiveFaults
 from onethrone.harness.runs.in_pods.replacements import Replacements
 from onethrone.harness.runs.servers.leader_watch import LeaderWatch
 from onethrone.harness.systems.attached import AttachedSystem
+from onethrone.harness.systems.logs.voter_counts import voter_count
 
 
 class PodDeployment(AttachedDeployment):
@@ -38,6 +40,7 @@ class PodDeployment(AttachedDeployment):
         super().__init__(plan, cluster, system, directory, run, monitor)
         assert cluster.pods is not None
         self._plan = plan
+        self._has_one_quorum = run.replication is None and run.groups is None
         self._pods = cluster.pods
         self._active_faults = ActiveFaults(cluster.pods, self._injectors)
         self.faults.send_to_injectors = self._active_faults.send_all
@@ -139,6 +142,18 @@ class PodDeployment(AttachedDeployment):
         """Stops watching Kubernetes, and then cleans up as usual."""
         self._watchers.close()
         super()._remove()
+
+    def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
+        """Handles log lines as usual, and records each change that the cluster makes to its own voters."""
+        led_before = self._monitor.leader() == host
+        super()._on_lines(host, stream, lines)
+        if not (self._has_one_quorum and host in self.intake.sids):
+            return
+        is_leader = led_before or self._monitor.leader() == host
+        for line in lines:
+            if isinstance(line, str) and (count := voter_count(line, is_leader=is_leader)) is not None:
+                self._monitor.report("controller", "voters", {"count": count}, controller_ns=time.monotonic_ns())
+                self._monitor.log(f"{host} reports that the number of voters is now {count}")
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles the injector events that are specific to pods, and passes the others on."""
