@@ -47,6 +47,8 @@ class KubeletOp(msgspec.Struct, omit_defaults=True):
     exit: Stopped = msgspec.field(default_factory=Stopped)
     terminating: bool = False
     """For `exited`, whether the pod was already being deleted or evicted."""
+    has_sidecars: bool = False
+    """For `exited`, whether other containers run in the pod. One of them may have told the server to shut down."""
     grace_s: float = 0
     node: str = ""
     address: str = ""

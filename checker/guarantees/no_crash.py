@@ -70,6 +70,7 @@ Cause = Literal[
     "kubernetes",
     "oom",
     "maybe-probe",
+    "maybe-sidecar",
 ]
 COUNTED: Final = {
     "explained": "exits caused by a fault",
@@ -81,6 +82,7 @@ COUNTED: Final = {
 UNCLEAR: Final = {
     "killed": ("killed", "and no fault sent that signal"),
     "oom": ("killed", "because it ran out of memory (OOMKilled); check the container's memory limit"),
+    "maybe-sidecar": ("killed", "and another container in its pod may have told it to shut down"),
     "maybe-probe": ("maybe-probe", "and Kubernetes did not report whether a probe had killed it"),
 }
 """The causes that make a run inconclusive, each with the code of the reason and the end of its message."""
@@ -205,6 +207,9 @@ def _cause_in_pod(table: Table, container: kubelet.ContainerRun, previous_at: in
     started_at = max(previous_at, container.since - kubelet.NOTICE_NS)
     is_rejoining = previous_at > -FOREVER and op.time <= _rejoined_at(table, container.host, started_at)
     cause = _cause(table, op, previous_at, is_rejoining)
+    has_sidecars = container.end is not None and container.end.value.has_sidecars
+    if cause == "crash" and ended_by == "itself" and op.value.is_graceful and has_sidecars:
+        return "maybe-sidecar"
     return "maybe-probe" if ended_by == "maybe-probe" and cause in ("crash", "killed") else cause
 
 

@@ -214,6 +214,7 @@ class KubeletLog:
             probe=probe,
             failures=failures,
             terminating=_is_terminating(pod),
+            has_sidecars=_has_sidecars(pod),
             grace_s=pod["spec"]["terminationGracePeriodSeconds"],
         )
 
@@ -340,6 +341,12 @@ def _find(items: list[Object], key: str, value: str) -> Object:
 def _condition(pod: Object, name: str) -> Object:
     """Returns one of a pod's conditions, such as "Ready", or {}."""
     return _find(pod["status"].get("conditions", []), "type", name)
+
+
+def _has_sidecars(pod: Object) -> bool:
+    """Returns True if more than one container keeps running in the pod, including init containers that do."""
+    policies = [container.get("restartPolicy") for container in pod["spec"].get("initContainers", ())]
+    return len(pod["spec"]["containers"]) > 1 or "Always" in policies
 
 
 def _is_terminating(pod: Object) -> bool:

@@ -80,6 +80,8 @@ def test_the_back_off_of_a_majority_is_not_an_outage(tmp_path: Path, has_kubelet
     [
         (None, 1, {}, {"crash"}),
         (None, 0, {}, {"crash"}),
+        (None, 0, {"has_sidecars": True}, {"killed"}),
+        (None, 1, {"has_sidecars": True}, {"crash"}),
         (None, None, {}, {"crashed"}),
         (None, 137, {"reason": "OOMKilled", "probe": LIVENESS, "failures": 3}, {"killed"}),
         ("killing", 1, {}, {"probe-kill"}),
