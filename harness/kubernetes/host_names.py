@@ -41,6 +41,7 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
     groups = [declared_pods(objects, selector) for selector in table.coordinators if selector != API_SERVER]
     is_certain = members and all(groups) and not table.command
     if is_certain or dry_run or not table.is_allowed:
+        _announce_unmatched(plan, objects, progress)
         if not members:
             progress.announce("only the cluster knows the pods of this plan, so this dry run assumes three members")
         coordinators = {pod for group in groups for pod in group}
@@ -48,6 +49,15 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
     progress.announce("installing the system once, to find out which pods it has")
     with install.installed(plan, progress, ()) as installed:
         return _with_running_pods(plan, installed.kubectl)
+
+
+def _announce_unmatched(plan: Plan, objects: Sequence[Object], progress: Progress) -> None:
+    """Points out each selector for which the plan declares no pods. That is a typo, unless an operator creates them."""
+    table = plan.kubernetes
+    for selector in (table.members, *table.coordinators):
+        is_elsewhere = selector == API_SERVER or ":" in selector
+        if objects and not is_elsewhere and not declared_pods(objects, selector):
+            progress.announce(f"warning: found no StatefulSet or Deployment for {selector!r}; check this selector")
 
 
 def declared_pods(objects: Sequence[Object], selector: str) -> list[pods.Pod]:

@@ -37,6 +37,7 @@ from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.terminal.printing import colored, with_rows
 from onethrone.nemesis.generator import CLIENT_BASIC
+from onethrone.nemesis.scenarios import SCENARIOS, Among
 
 LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names."""
@@ -336,6 +337,8 @@ def _untested(verdict: Verdict) -> Iterator[str]:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"
     if any(reason.code == "no-final-read" for result in verdict.results for reason in result.inconclusive):
         yield "lost writes (there was no final read)"
+    if missed := [name for name in scenarios if name in SCENARIOS and SCENARIOS[name].among is Among.PODS]:
+        yield f"{', '.join(missed)} (did not run, or missed the target)"
     if verdict.kept_unsynced:
         yield f"loss of unsynced data in {next(iter(verdict.kept_unsynced))}"
     yield from (

@@ -297,10 +297,10 @@ def test_a_deadline_proves_nothing_while_the_cluster_has_removed_a_voter(
     assert checked(builder, tmp_path).outcome == outcome
 
 
-@pytest.mark.parametrize(("count", "now_s", "is_waiting"), [(2, 60, True), (3, 60, False), (2, 200, False)])
+@pytest.mark.parametrize(("count", "now_s", "is_waiting"), [(2, 130, True), (3, 130, False), (2, 500, False)])
 def test_a_run_waits_a_limited_time_for_a_removed_voter(count: int, now_s: int, is_waiting: bool) -> None:
     builder, watch = killed(), ConvergenceWatch(detect_s=0.2)
     returns(builder, 14)
     builder.add("controller", "info", "voters", {"count": count}, at=15)
     watch.feed(builder.ops)
-    assert (not watch.outcome(now_s * 10**9)) == is_waiting
+    assert any(watch.outcome(poll_s * 10**9) for poll_s in range(16, now_s, 10)) != is_waiting

@@ -193,3 +193,10 @@ def test_host_names_come_from_manifests_only_if_certain(kind: str, selector: str
     spec = {"replicas": 2, "template": {"metadata": {"labels": {"app": "db", "tier": "data"}}}}
     objects: list[dict[str, Any]] = [{"kind": "Service"}, {"kind": kind, "metadata": {"name": "db"}, "spec": spec}]
     assert list(pods.by_host(host_names.declared_pods(objects, selector))) == hosts
+
+
+@pytest.mark.parametrize("coordinator", ["api-server", "apiserver"])
+def test_a_dry_run_points_out_a_selector_that_matches_nothing(coordinator: str) -> None:
+    write_plan(MANIFESTS, f'{MANIFESTS}\ncoordinators = ["{coordinator}"]')
+    errors = onethrone("run", "--plan", "project/k8s.toml", "--dry-run").expect(0).stderr
+    assert ("check this selector" in errors) == (coordinator == "apiserver")
