@@ -346,7 +346,7 @@ def _condition(pod: Object, name: str) -> Object:
 def _has_sidecars(pod: Object) -> bool:
     """Returns True if more than one container keeps running in the pod, including init containers that do."""
     policies = [container.get("restartPolicy") for container in pod["spec"].get("initContainers", ())]
-    return len(pod["spec"]["containers"]) > 1 or "Always" in policies
+    return len(containers_of(pod)) > 1 or "Always" in policies
 
 
 def _is_terminating(pod: Object) -> bool:

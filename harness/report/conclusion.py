@@ -312,6 +312,12 @@ def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
         yield "; ".join(phrases)
 
 
+def _untested_pod_scenarios(scenarios: list[str]) -> Iterator[str]:
+    """Yields a phrase that names the Kubernetes scenarios among these untested ones, if there are any."""
+    if missed := [name for name in scenarios if name in SCENARIOS and SCENARIOS[name].among is Among.PODS]:
+        yield f"{', '.join(missed)} (did not run, or missed the target)"
+
+
 def _untested(verdict: Verdict) -> Iterator[str]:
     """Yields phrases for what the run did not test, the most important first.
 
@@ -337,8 +343,7 @@ def _untested(verdict: Verdict) -> Iterator[str]:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"
     if any(reason.code == "no-final-read" for result in verdict.results for reason in result.inconclusive):
         yield "lost writes (there was no final read)"
-    if missed := [name for name in scenarios if name in SCENARIOS and SCENARIOS[name].among is Among.PODS]:
-        yield f"{', '.join(missed)} (did not run, or missed the target)"
+    yield from _untested_pod_scenarios(scenarios)
     if verdict.kept_unsynced:
         yield f"loss of unsynced data in {next(iter(verdict.kept_unsynced))}"
     yield from (

@@ -11,7 +11,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.watch import ConvergenceWatch
 from onethrone.harness.report.explanation import explanation_of
 from tests.checker.history_builder import HistoryBuilder, partition
-from tests.checker.test_kubelet import LIVENESS, PANIC, checked, cluster, exited, killed, kubelet, returns, stops
+from tests.checker.pod_histories import LIVENESS, PANIC, checked, cluster, exited, killed, kubelet, returns, stops
 
 HOSTS = ["n1", "n2", "n3"]
 

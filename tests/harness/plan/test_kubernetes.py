@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaigns
-from onethrone.harness.kubernetes import host_names, pods
+from onethrone.harness.kubernetes import host_names, install, pods
 from onethrone.harness.plan import file, kubernetes_copies
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
@@ -196,7 +196,12 @@ def test_host_names_come_from_manifests_only_if_certain(kind: str, selector: str
 
 
 @pytest.mark.parametrize("coordinator", ["api-server", "apiserver"])
-def test_a_dry_run_points_out_a_selector_that_matches_nothing(coordinator: str) -> None:
+def test_a_dry_run_points_out_a_selector_that_matches_nothing(
+    coordinator: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    spec = {"replicas": 3, "template": {"metadata": {"labels": {"app": "etcd"}}}}
+    objects = [{"kind": "StatefulSet", "metadata": {"name": "etcd"}, "spec": spec}]
+    monkeypatch.setattr(install, "rendered", lambda _: objects)  # parsing manifests needs kubectl
     write_plan(MANIFESTS, f'{MANIFESTS}\ncoordinators = ["{coordinator}"]')
     errors = onethrone("run", "--plan", "project/k8s.toml", "--dry-run").expect(0).stderr
     assert ("check this selector" in errors) == (coordinator == "apiserver")
