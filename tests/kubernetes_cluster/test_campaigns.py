@@ -55,7 +55,7 @@ def test_a_finding_goes_through_campaign_shrink_and_pack(cluster: Cluster, tmp_p
 
     assert onethrone("pack", small, f"--out={pack}") == 0
     (project / "etcd.yaml").unlink()  # the recipient of a pack does not have this file
-    assert onethrone("run", f"--plan={pack}", "--trust", ALLOW_CONTEXT, f"--results={repeated}") == 1
+    assert onethrone("run", f"--schedule={pack}", "--trust", ALLOW_CONTEXT, f"--results={repeated}") == 1
     (again,) = runs_in(repeated)
     assert finding_codes(again) == {"probe-kill"}
     assert fault_count(again) < fault_count(found)
