@@ -129,6 +129,8 @@ class Remote:
         self.connect_deadline_s = connect_deadline_s
         self.slowness = 1.0
         """The factor, from 1 to `SLOWNESS_MAX`, by which timeouts are stretched for this host. `measure` sets it."""
+        self.why_gone: str | None = None
+        """If this is set, the host is known to be gone for good, and every new connection fails at once."""
         self._connection: SshConnection | None = None
         self._lock = threading.Lock()
 
@@ -231,6 +233,8 @@ class Remote:
 
     def _connect(self, deadline: Deadline) -> SshConnection:
         """Opens and returns a new connection with the configured SSH client, without making it the current one."""
+        if self.why_gone is not None:
+            raise HostError(self.name, self.why_gone)
         return _CONNECT[self.ssh](self.name, self.ssh_config, deadline)
 
     # --- commands -----------------------------------------------------------------------------------------------------

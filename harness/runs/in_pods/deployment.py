@@ -157,6 +157,8 @@ class PodDeployment(AttachedDeployment):
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles the injector events that are specific to pods, and passes the others on."""
+        if event["event"] == "lost":  # otherwise each step of the cleanup would retry `kubectl exec` for a minute
+            self._cluster.remotes[host].why_gone = "Onethrone can no longer enter this pod from its privileged pod"
         log = self._kubelet_logs.get(host)
         if log and event["event"] == "container-started":
             log.on_start(self._read_node_clock(host, event["host_time"]))
