@@ -106,3 +106,19 @@ def test_a_partition_separates_the_primary_from_sentinels_in_their_own_pods(tmp_
     run = run_plan(EXAMPLES / "redis-sentinel/plan.toml", tmp_path, schedule="sentinel.toml")
     assert run.valid is True
     assert "f1" in failover_faults(run)
+
+
+def test_init_containers_sidecars_hooks_and_a_shell_wrapper_pass(tmp_path: Path) -> None:
+    assert run_plan(VARIANTS / "etcd-wrapped/plan.toml", tmp_path).outcome == "passed"
+
+
+def test_an_operator_may_move_the_label_and_delete_pods(cluster: Cluster, tmp_path: Path) -> None:
+    operator = ["--namespace=test-operator", f"--filename={VARIANTS / 'operator/operator.yaml'}"]
+    try:
+        cluster.kubectl("apply", *operator)
+        cluster.kubectl("wait", "--namespace=test-operator", "--for=condition=Ready", "pod/operator")
+        run = run_plan(VARIANTS / "operator/plan.toml", tmp_path)
+    finally:
+        cluster.kubectl("delete", "--ignore-not-found", *operator)
+    assert run.outcome == "passed"
+    assert "something other than Onethrone deleted" in report_text(run)

@@ -4,6 +4,10 @@ apiVersion: v1
 kind: Namespace
 metadata: {name: test-operator}
 ---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: operator, namespace: test-operator}
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: test-operator}
@@ -14,7 +18,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: test-operator}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: test-operator}
-subjects: [{kind: ServiceAccount, name: default, namespace: test-operator}]
+subjects: [{kind: ServiceAccount, name: operator, namespace: test-operator}]
 ---
 apiVersion: v1
 kind: Pod
@@ -23,6 +27,7 @@ metadata:
   namespace: test-operator
   labels: {app: operator}
 spec:
+  serviceAccountName: operator
   terminationGracePeriodSeconds: 1
   containers:
     - name: operator
