@@ -74,3 +74,16 @@ def test_the_same_server_passes_without_a_planted_bug(tmp_path: Path) -> None:
     run = run_plan(VARIANTS / "kv/plan.toml", tmp_path)
     assert run.outcome == "passed"
     assert run.failovers
+
+
+@pytest.mark.parametrize(
+    ("variant", "reason"),
+    [
+        ("etcd-ordered-ready", "OrderedReady waited for etcd-0"),
+        ("etcd-ready-dns", "publishNotReadyAddresses"),
+    ],
+)
+def test_manifests_that_prevent_a_recovery_fail_with_the_reason(variant: str, reason: str, tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / variant / "plan.toml", tmp_path)
+    assert run.outcome == "failed"
+    assert reason in report_text(run)
