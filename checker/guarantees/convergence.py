@@ -459,6 +459,12 @@ def _report_stragglers(table: Table, findings: Findings, leader: str, wait: Duty
 
 def _boot_advice(table: Table, hosts: list[str]) -> str:
     """Returns what to change if these restarted servers were merely slow to start."""
+    if table.run.kubernetes:
+        return (
+            f"Check that the peers of {join_with_and(hosts)} can find a new pod: by a DNS name instead of its IP "
+            "address, and before it is ready (publishNotReadyAddresses). If the server only needs longer to start, "
+            f"raise `boot_s` (now {seconds(table.run.boot_deadline_ns):g} s)"
+        )
     return (
         f"If {join_with_and(hosts)} only {'needs' if len(hosts) == 1 else 'need'} longer to start, raise `boot_s` "
         f"(now {seconds(table.run.boot_deadline_ns):g} s), and add a `ready` health check to the system file"
