@@ -67,7 +67,7 @@ class StartupWait:
         if problem == "image" and containers_of(pod)[0]["image"] == image:
             remedy = (
                 "Build Onethrone's image with `onethrone hosts images kubernetes`, and load it into every node with "
-                f"`kind load docker-image {image}`, `k3d image import {image}` or `minikube image load {image}`."
+                "the command that it prints, such as `kind load image-archive onethrone-agent.tar`."
             )
         if problem == "container":
             with contextlib.suppress(KubectlFailed):
