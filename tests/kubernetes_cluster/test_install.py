@@ -170,7 +170,7 @@ def test_an_attached_run_is_exclusive_and_its_agent_waits_for_injectors(namespac
     ("pod", "keys", "expected"),
     [
         (member({"image": "lab.invalid/missing"}), {}, "lab.invalid/missing"),
-        (member(), {"image": "lab.invalid/missing"}, "kind load docker-image"),
+        (member(), {"image": "lab.invalid/missing"}, "kind load image-archive"),
         (member({"args": ["sh", "-c", "echo wrong $password; exit 3"], **USES_SECRET}), {}, "wrong ****"),
         (member(node="n9"), {}, "Unschedulable: 0/3 nodes"),
         (member(), {"members": "app=typo"}, 'no pod matches the selector "app=typo"'),
