@@ -10,6 +10,7 @@ import textwrap
 from collections.abc import Iterator
 from typing import get_args
 
+from onethrone.checker.facts import kubelet
 from onethrone.checker.facts.fact import Proof, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table, derived
@@ -19,6 +20,8 @@ from onethrone.checker.results import Reason
 
 ALL_PROOFS: tuple[Proof, ...] = get_args(Proof)
 DISK_LIED = Reason("data-fault", "an injected disk fault lost synced data")
+SILENT_POLL = "the [poll] command did not show the server's state"
+"""How the reason in an `unreadable` op begins if the server did not answer its polls."""
 WHY_CHARS = 200
 """Maximum length of the explanation, in a verdict, of why a line could not be parsed."""
 
@@ -94,7 +97,8 @@ def _missing_events(table: Table) -> dict[str, str]:
     for op in table.record.remarks:
         if op.f == "unreadable":
             unreadable.setdefault(str(op.process), []).append(op)
-    missing = {host: _describe_unreadable(host, ops) for host, ops in unreadable.items()}
+    unexplained = {host: [op for op in ops if not _is_shutting_down(table, op)] for host, ops in unreadable.items()}
+    missing = {host: _describe_unreadable(host, ops) for host, ops in unexplained.items() if ops}
     if table.end is None or not table.run.faults_known:
         return missing
     for host, server in table.run.ensemble.items():
@@ -105,6 +109,17 @@ def _missing_events(table: Table) -> dict[str, str]:
         elif stream.sent not in (stream.received, stream.received + len(unreadable.get(host, ()))):
             missing[host] = f"{host} sent {plural(stream.sent, 'event')} but {stream.received} arrived"
     return missing
+
+
+def _is_shutting_down(table: Table, op: Op) -> bool:
+    """Returns True if an `unreadable` op only says that a server ignored its polls while Kubernetes was stopping it.
+
+    A server may use its whole grace period for that. MongoDB, for example, refuses new connections for 15 s.
+    """
+    if not (isinstance(op.value, dict) and str(op.value.get("why")).startswith(SILENT_POLL)):
+        return False
+    runs = kubelet.containers(table, str(op.process))
+    return any(run.signal and run.signal.time < op.time <= run.until + kubelet.NOTICE_NS for run in runs)
 
 
 def _describe_unreadable(host: str, ops: list[Op]) -> str:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.certain_failures import certain_failures
+from onethrone.checker.facts.uncertainties import SILENT_POLL
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.watch import ConvergenceWatch
 from onethrone.harness.report.explanation import explanation_of
@@ -261,3 +262,18 @@ def test_a_run_waits_a_limited_time_for_a_removed_voter(count: int, now_s: int, 
     builder.add("controller", "info", "voters", {"count": count}, at=15)
     watch.feed(builder.ops)
     assert any(watch.outcome(poll_s * 10**9) for poll_s in range(16, now_s, 10)) != is_waiting
+
+
+@pytest.mark.parametrize(
+    ("why", "at", "is_missing"),
+    [(SILENT_POLL, 22, False), (SILENT_POLL, 9, True), (SILENT_POLL, 60, True), ("not UTF-8", 22, True)],
+)
+def test_a_server_need_not_answer_polls_during_its_grace_period(
+    tmp_path: Path, why: str, at: int, is_missing: bool
+) -> None:
+    builder = cluster()
+    kubelet(builder, "deleted", 10)
+    builder.add("n1", "info", "unreadable", {"line": "timeout", "why": why}, at=at)
+    stops(builder, 26)
+    returns(builder, 30)
+    assert ("events-missing" in codes(checked(builder, tmp_path))) == is_missing

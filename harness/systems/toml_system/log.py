@@ -27,6 +27,7 @@ from typing import Annotated, TypedDict
 
 import msgspec
 
+from onethrone.checker.facts.uncertainties import SILENT_POLL
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
 from onethrone.harness.systems.reports import (
@@ -272,7 +273,7 @@ class PatternLogParser:
                 reason = "the command timed out, printed too much, or could not start"
             yield UnreadableLine(
                 (text or "")[:LINE_MAX],
-                f"the [poll] command did not show the server's state for {SILENT_S:g} s: {reason}",
+                f"{SILENT_POLL} for {SILENT_S:g} s: {reason}",
             )
 
     def _apply_alias_and_error(self, update: Update, text: str) -> Iterator[ReportedError]:
