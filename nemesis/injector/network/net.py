@@ -673,7 +673,7 @@ def _first_error(output: str) -> str:
     return next((line for line in output.splitlines() if "Error:" in line), output.strip())
 
 
-LINK_VERBS = ("drop", "drop_outgoing", "refuse", "loss_percent", "bytes_per_s", "duplicate", lost_replies.VERB)
+LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate", lost_replies.VERB, "drop_outgoing")
 
 
 def check_links(links: object) -> dict[str, Link]:
