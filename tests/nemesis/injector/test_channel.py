@@ -169,7 +169,8 @@ def test_a_host_reports_that_its_server_waits_for_a_cpu() -> None:
     """The server shares one core with a busy loop that is not one of its processes."""
     core = min(os.sched_getaffinity(0))
     spin = f"import os\nos.sched_setaffinity(0, [{core}])\nwhile True: pass"
-    with ensemble(1) as hosts, subprocess.Popen([sys.executable, "-c", spin]) as rival:
+    # Linux may divide the CPU by session. In pytest's busy session, the loop would then hardly delay the server.
+    with ensemble(1) as hosts, subprocess.Popen([sys.executable, "-c", spin], start_new_session=True) as rival:
         try:
             hosts.start("n1", spin)
             wait_for(
