@@ -195,7 +195,7 @@ class KubeletLog:
         """Records an exit, and reports any error, because a missing exit could hide a crash."""
         try:
             self._record_exit(pod, end)
-        except Exception as error:
+        except Exception as error:  # the thread pool would swallow it
             LOG.exception("cannot record an exit of %s", self._host)
             self._on_error(f"cannot record the exit of its container: {describe_unexpected(error)}")
 

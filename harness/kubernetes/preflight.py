@@ -73,7 +73,7 @@ def _permissions(
         yield "create", resource, own, ""
     yield "get list watch delete", "pods", tested, ""
     yield "list watch", "events", tested, ""
-    yield "watch", "leases.coordination.k8s.io", tested, ""
+    yield "get list watch", "leases.coordination.k8s.io", tested, ""
     yield "get", "secrets", tested, ""
     for resource in ("services", "statefulsets.apps", "deployments.apps"):
         yield "list", resource, tested, ""

@@ -2,8 +2,10 @@
 
     serve REGEX           starts the process that holds pods back (`holds.serve`)
     await POD_ID          prints "ready" if the pod's network is set up within a few seconds
-    resolv-conf POD_ID    prints the pod's DNS settings
-    enter JSON            turns pods into hosts, and prints their addresses (`host_folders.enter`)
+    resolv-conf POD_ID CONTAINER
+                          prints the container's DNS settings
+    enter PODS_JSON RESOLV_CONF
+                          turns pods into hosts, and prints their addresses (`host_folders.enter`)
     leave HOST            disconnects a host from its old pod
     export HOST           prints a host's files as a tar archive, and deletes them
     import HOST           unpacks such an archive from standard input
