@@ -80,6 +80,12 @@ class Peer:
         self._process.close()
 
 
+def peer_window_is_full(hosts: Ensemble, port: int) -> bool:
+    """Whether the peer has acknowledged all that it can receive, so that the server only sends zero window probes."""
+    sockets = hosts.sh("n1", f"ss -Htnoi state established sport = :{port}")
+    return "timer:(persist" in sockets and "backoff:" in sockets
+
+
 @contextlib.contextmanager
 def connected(hosts: Ensemble, port: int, attached: bool = False) -> Iterator[Peer]:
     hosts.sh("n1", f"rm -rf {DATA}; mkdir {DATA}; echo {port} > {DATA}/port")
@@ -93,6 +99,8 @@ def connected(hosts: Ensemble, port: int, attached: bool = False) -> Iterator[Pe
     else:
         hosts.start("n1", SERVER, syncs={"wrap_at": 0, "snapshots": True}, data={"path": os.path.basename(DATA)})
     with contextlib.closing(Peer(hosts, port)) as peer:
+        # TCP delays an ACK by 40 ms, and our faults can be shorter. A rebooted host rightly answers it with a reset.
+        wait_for(lambda: peer_window_is_full(hosts, port), "the peer has nothing left to acknowledge")
         yield peer
     hosts.ask("n1", "stop", how="kill")
 
