@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -10,6 +12,11 @@ from onethrone.harness import UsageError
 from onethrone.harness.kubernetes import manifests, own_pods, secret_values
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.plan.kubernetes import KubernetesPlan
+
+_RBAC = "rbac.authorization.k8s.io"
+
+_Permission = tuple[str, str, str, str]
+"""Verbs separated by spaces, a resource, a namespace or "", and an object's name or ""."""
 
 
 @dataclass(frozen=True)
@@ -52,24 +59,22 @@ def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> UserObjects:
                 where=plan.chart,
                 remedy="Change the chart's values, or pass the output of `helm template` as `manifests`.",
             )
-    _check_permissions(kubectl, list(_permissions(plan, installation, kubectl.namespace, own.namespace)))
+    permissions = _permissions(plan, installation, kubectl.namespace, own.namespace)
+    _check_permissions(kubectl, [*permissions, *_permissions_to_create_roles(kubectl, installation.objects)])
     nodes = kubectl.get("nodes")["items"]
     if not any(map(_has_containerd, nodes)):
         check_runtime(nodes)
     return installation
 
 
-def _permissions(
-    plan: KubernetesPlan, installation: UserObjects, tested: str, own: str
-) -> Iterator[tuple[str, str, str, str]]:
-    """Yields the permissions that a run needs, as (verbs, resource, namespace or "", object name or "")."""
+def _permissions(plan: KubernetesPlan, installation: UserObjects, tested: str, own: str) -> Iterator[_Permission]:
+    """Yields the permissions for the requests that a run makes."""
     yield "create get list patch delete", "namespaces", "", ""
     yield "list", "nodes", "", ""
     yield "create get list watch delete", "pods", own, ""
     yield "list", "events", own, ""
     yield "get", "pods/log", own, ""
-    rbac = "rbac.authorization.k8s.io"
-    for resource in ("pods/exec", "serviceaccounts", f"roles.{rbac}", f"rolebindings.{rbac}"):
+    for resource in ("pods/exec", "serviceaccounts", f"roles.{_RBAC}", f"rolebindings.{_RBAC}"):
         yield "create", resource, own, ""
     yield "get list watch delete", "pods", tested, ""
     yield "list watch", "events", tested, ""
@@ -92,16 +97,43 @@ def _permissions(
             yield "create", installation.types.resource(each), tested, ""
 
 
-def _check_permissions(kubectl: Kubectl, permissions: Sequence[tuple[str, str, str, str]]) -> None:
-    """Raises one UsageError that lists all of these permissions that the user lacks."""
-    needed = list(dict.fromkeys((verb, *target) for verbs, *target in permissions for verb in verbs.split()))
+def _permissions_to_create_roles(kubectl: Kubectl, objects: Sequence[Object]) -> Iterator[_Permission]:
+    """Yields what the roles among these objects grant. Only a user who may `escalate` can grant more than they have."""
+    for kind, namespace in (("Role", kubectl.namespace), ("ClusterRole", "")):
+        roles = [each for each in objects if each["kind"] == kind and manifests.group_of(each) == _RBAC]
+        if roles and _denied(kubectl, [("escalate", f"{kind.lower()}s.{_RBAC}", namespace, "")]):
+            for role in roles:
+                # The API server explains an invalid role better than we could.
+                with contextlib.suppress(AttributeError, KeyError, TypeError):
+                    yield from _granted_by(role, namespace)
+
+
+def _granted_by(role: Object, namespace: str) -> Iterator[_Permission]:
+    """Yields the permissions on resources that a Role or ClusterRole grants."""
+    for rule in role.get("rules") or ():
+        names = rule.get("resourceNames") or [""]
+        for group, path, name in itertools.product(rule.get("apiGroups", ()), rule.get("resources", ()), names):
+            resource, slash, subresource = path.partition("/")
+            qualified = f"{resource}.{group}" if group else resource
+            yield " ".join(rule["verbs"]), qualified + slash + subresource, namespace, str(name)
+
+
+def _denied(kubectl: Kubectl, permissions: Sequence[_Permission]) -> list[_Permission]:
+    """Asks the cluster about these permissions, and returns those that the user lacks, with one verb in each."""
+    needed = dict.fromkeys(
+        (verb, resource, namespace, name) for verbs, resource, namespace, name in permissions for verb in verbs.split()
+    )
     answers = manifests.send(kubectl, "create", [_access_review(*each) for each in needed], "--validate=false")
+    return [each for each, answer in zip(needed, answers, strict=True) if not answer["status"]["allowed"]]
+
+
+def _check_permissions(kubectl: Kubectl, permissions: Sequence[_Permission]) -> None:
+    """Raises one UsageError that lists all of these permissions that the user lacks."""
     missing = defaultdict(list)
-    for (verb, resource, namespace, _), answer in zip(needed, answers, strict=True):
-        if not answer["status"]["allowed"]:
-            missing[f"{resource} in the namespace {namespace}" if namespace else resource].append(verb)
+    for verb, resource, namespace, _ in _denied(kubectl, permissions):
+        missing[f"{resource} in the namespace {namespace}" if namespace else resource].append(verb)
     if missing:
-        lines = [f"  {', '.join(verbs)}: {target}" for target, verbs in missing.items()]
+        lines = [f"  {', '.join(dict.fromkeys(verbs))}: {target}" for target, verbs in missing.items()]
         raise UsageError(
             "\n".join([f"the user of the context {kubectl.context} lacks these permissions:", *lines]),
             remedy="Ask your cluster's administrator for a ClusterRole with them. Each run creates new namespaces.",
