@@ -14,6 +14,7 @@ import { schedule, selection } from './view.js';
 const SERVERS_MAX = 12;
 const SIZE = 220;
 const NODE = 16;
+const NAME_LENGTH_MAX = 4; // the characters that fit into a node
 
 const positionOf = (n) => {
   const turn = -Math.PI / 2 + (2 * Math.PI * n) / run.lanes.length;
@@ -73,6 +74,19 @@ const drawLinks = (t, cluster) => {
   return links;
 };
 
+/* Returns a name that fits into a node: "redis-sentinel-0" becomes "rs0". */
+const abbreviate = (name) => {
+  if (name.length <= NAME_LENGTH_MAX) return name;
+  const parts = name.match(/\p{L}+|\d+/gu) ?? [name];
+  const initials = parts.map((part) => (/\d/.test(part) ? part : part[0])).join('');
+  return parts.length === 1 ? name.slice(0, NAME_LENGTH_MAX) : initials.slice(-NAME_LENGTH_MAX);
+};
+/* Returns the text in a server's node. If two abbreviations are the same, the nodes are numbered instead. */
+const nodeLabel = (lane) => {
+  const labels = run.lanes.map(({ host }) => abbreviate(host.name));
+  return new Set(labels).size === labels.length ? abbreviate(lane.host.name) : `#${lane.index + 1}`;
+};
+
 const drawNode = (lane, t, cluster) => {
   const small = nodeScale();
   const radius = NODE * small;
@@ -90,7 +104,7 @@ const drawNode = (lane, t, cluster) => {
   node.append(svgElement('circle', { class: 'body', cx: x, cy: y, r: radius }));
   const bar = (aside) => `M${x + aside} ${y - radius + 3}V${y + radius - 3}`;
   if (cluster.has('paused', lane.index)) node.append(svgElement('path', { class: 'pause', d: `${bar(-5)}${bar(5)}` }));
-  node.append(svgElement('text', { x, y: y + 4, class: 'name' }, lane.host.name));
+  node.append(svgElement('text', { x, y: y + 4, class: 'name' }, nodeLabel(lane)));
   return node;
 };
 const isInMajority = (lane, cluster) => Boolean(cluster.majority && cluster.majority.includes(lane.index));
@@ -113,6 +127,7 @@ const drawTable = (t, cluster) => {
     const name = element('th', lane.host.name);
     const text = whyUnknown(lane, t) ? [whyUnknown(lane, t)] : describeState(lane, t, cluster);
     name.scope = 'row';
+    if (nodeLabel(lane) !== lane.host.name) name.append(element('span', ` (${nodeLabel(lane)})`, 'dim'));
     if (lane.host.label) name.append(element('span', lane.host.label, 'role'));
     const blocked = text[0] === 'down' ? '' : describeLinks(lane, cluster);
     const state = element('td', text.join(', '));

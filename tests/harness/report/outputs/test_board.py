@@ -87,6 +87,24 @@ def test_the_graph_shows_the_links_at_the_instant_under_the_pointer_and_keeps_th
     expect(page.locator("#graph .node.leading")).to_have_count(1)
 
 
+@pytest.mark.parametrize(
+    ("names", "labels"),
+    [
+        (["redis-0", "redis-10", "redis-sentinel-0", "apiserver", "n5"], ["r0", "r10", "rs0", "apis", "n5"]),
+        (["postgres-0", "pgbouncer-0", "n3", "n4", "n5"], ["#1", "#2", "#3", "#4", "#5"]),
+    ],
+    ids=["initials", "same-initials"],
+)
+def test_the_graph_shortens_long_names_and_the_table_explains_them(
+    names: list[str], labels: list[str], open_report: Open, tmp_path: Path
+) -> None:
+    history = a_minute().write(tmp_path / "history.jsonl")
+    history.write_text(re.sub(r"\bn([1-5])\b", lambda match: names[int(match[1]) - 1], history.read_text()))
+    page = open_report(history, PASSED)
+    expect(page.locator("#graph .name")).to_have_text(labels)
+    expect(page.locator("#instant-table tbody th").first).to_have_text(f"{names[0]} ({labels[0]})")
+
+
 def arrows(page: Page) -> int:
     view(page)
     return int(page.locator("#lanes").get_attribute("data-messages") or 0)
