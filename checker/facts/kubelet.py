@@ -110,13 +110,27 @@ def ended_by(table: Table, container: ContainerRun) -> EndedBy:
         return "fault"
     if signal and signal.value.event == "killing":
         return "probe"
-    if end.value.terminating or (signal and end.value.event == "stopped"):
+    was_deleted = end.value.terminating or (signal and end.value.event == "stopped")
+    if was_deleted and not _ended_before_our_deletion(table, container):
         return "deletion"
     if end.value.probe is None or stopped.is_abort or end.value.reason == "OOMKilled":
         return "itself"
     # The failures need not have been consecutive, so they prove a kill only if something can have upset the probe.
     was_disturbed = table.when(*EFFECTS).may.overlapping(last_probed_at(end), end.earliest)
     return "probe" if end.value.failures and was_disturbed and not stopped.is_failure else "maybe-probe"
+
+
+def _ended_before_our_deletion(table: Table, container: ContainerRun) -> bool:
+    """Returns True if a container had already exited when a fault deleted its pod.
+
+    The kubelet reports an exit about a second late, so the status of such a pod says that it was terminating.
+    """
+    assert container.end is not None
+    deleted = next((op for op in ops_of(table, container.host, "deleted") if op.latest >= container.since), None)
+    if deleted is None:
+        return False
+    requests = (fault.ops[0] for fault in table.faults if container.host in fault.value.hosts)
+    return any(op.f == "delete-pod" and container.end.latest < op.time <= deleted.latest for op in requests)
 
 
 def last_probed_at(op: Op) -> int:

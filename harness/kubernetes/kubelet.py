@@ -264,6 +264,8 @@ class KubeletLog:
                 return probe, None
             if (failures := after[probe.name] - before[probe.name]) >= probe.threshold:
                 return probe, failures
+            if failures < 0 or _is_terminating(pod):  # the kubelet discards the counters of a pod that is deleted
+                return probe, None
         return None, None
 
     def _count_failures(self, pod: Object) -> Counter[str] | None:

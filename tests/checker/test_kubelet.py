@@ -69,6 +69,26 @@ def test_an_exit_during_a_partition(
         assert "liveness probe (GET :2379/health" in str(explanation_of(builder.ops, verdict))
 
 
+@pytest.mark.parametrize(
+    ("exit_at", "code", "fields", "expected"),
+    [
+        pytest.param(19.7, 1, {}, {"crash"}, id="crash-before"),
+        pytest.param(19.7, 137, {"probe": LIVENESS}, {"maybe-probe"}, id="possible-probe-kill-before"),
+        pytest.param(20.3, 1, {}, set(), id="error-during-shutdown"),
+    ],
+)
+def test_deleting_a_pod_explains_only_a_later_exit(
+    tmp_path: Path, exit_at: float, code: int, fields: dict[str, Any], expected: set[str]
+) -> None:
+    builder = cluster()
+    builder.fault("f3", "delete-pod", [{"down": ["n1"]}], 20, 22, hosts=["n1"])
+    kubelet(builder, "deleted", 20.1)
+    stops(builder, exit_at)
+    exited(builder, exit_at, code, terminating=True, **fields)  # the status arrives after the deletion
+    returns(builder, 25)
+    assert codes(checked(builder, tmp_path)) == expected
+
+
 def test_a_probe_that_kills_a_paused_server_is_only_named(tmp_path: Path) -> None:
     builder = cluster()
     builder.fault("f3", "pause", [{"paused": ["n1"]}], 10, 30, hosts=["n1"])
