@@ -129,8 +129,7 @@ def _ended_before_our_deletion(table: Table, container: ContainerRun) -> bool:
     deleted = next((op for op in ops_of(table, container.host, "deleted") if op.latest >= container.since), None)
     if deleted is None:
         return False
-    requests = (fault.ops[0] for fault in table.faults if container.host in fault.value.hosts)
-    return any(op.f == "delete-pod" and container.end.latest < op.time <= deleted.latest for op in requests)
+    return any(container.end.latest < since <= deleted.latest for since, _ in held(table, container.host, "may"))
 
 
 def last_probed_at(op: Op) -> int:
