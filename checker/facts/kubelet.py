@@ -129,7 +129,9 @@ def _ended_before_our_deletion(table: Table, container: ContainerRun) -> bool:
     deleted = next((op for op in ops_of(table, container.host, "deleted") if op.latest >= container.since), None)
     if deleted is None:
         return False
-    return any(container.end.latest < since <= deleted.latest for since, _ in held(table, container.host, "may"))
+    # The time of the request counts, because the fault's `down` effect only begins once the server has shut down.
+    requests = (fault.ops[0] for fault in table.faults if Fact("down", container.host) in fault.effects)
+    return any(container.end.latest < request.time <= deleted.latest for request in requests)
 
 
 def last_probed_at(op: Op) -> int:

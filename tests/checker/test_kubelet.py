@@ -89,6 +89,22 @@ def test_deleting_a_pod_explains_only_a_later_exit(
     assert codes(checked(builder, tmp_path)) == expected
 
 
+def test_a_crash_before_a_deletion_counts_if_the_next_container_is_slow_to_stop(tmp_path: Path) -> None:
+    builder = cluster()
+    stops(builder, 19.7)
+    exited(builder, 19.7, 1, terminating=True)
+    kubelet(builder, "started", 19.9)
+    builder.started("n1", 19.9)
+    fault = {"fault": "f3", "hosts": ["n1"], "effects": [{"down": ["n1"]}]}
+    for step, requested_at, done_at in (("start", 20, 23), ("stop", 23.1, 23.2)):
+        builder.add("nemesis", "invoke", "delete-pod", {**fault, "step": step}, at=requested_at)
+        builder.add("nemesis", "ok", "delete-pod", {**fault, "step": step}, at=done_at)
+    kubelet(builder, "deleted", 20.1)
+    stops(builder, 22.5, "stop")
+    returns(builder, 25)
+    assert codes(checked(builder, tmp_path)) == {"crash"}
+
+
 def test_a_probe_that_kills_a_paused_server_is_only_named(tmp_path: Path) -> None:
     builder = cluster()
     builder.fault("f3", "pause", [{"paused": ["n1"]}], 10, 30, hosts=["n1"])
