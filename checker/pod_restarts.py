@@ -6,14 +6,14 @@ from collections import Counter
 from collections.abc import Iterator
 
 from onethrone.checker.facts import kubelet
-from onethrone.checker.facts.fact import EFFECTS
-from onethrone.checker.facts.intervals import FOREVER, union
+from onethrone.checker.facts.fact import EFFECTS, Fact
+from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.kubelet import ContainerRun
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import ViolationType
-from onethrone.checker.kubelet_op import TEMPORARY_VOLUMES
+from onethrone.checker.kubelet_op import TEMPORARY_VOLUMES, KubeletProbe
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, format_duration, seconds
 
@@ -45,10 +45,38 @@ def _impairment(table: Table, kill: Op) -> str | None:
     return None
 
 
+def _is_fencing(table: Table, kill: Op) -> bool:
+    """Returns True if the probe killed a primary that was cut off from the majority.
+
+    Such a primary may still accept writes while another one takes over, so killing it prevents a split brain.
+    CloudNativePG's liveness probe does that on purpose.
+    """
+    host = kill.value.host
+    leads = table.when("leads", of=host).recorded
+    for cut_at, _ in _cut_off(table, host).overlapping(kubelet.last_probed_at(kill), kill.latest):
+        # A voter that has stepped down needs no fencing. But an old primary goes on working after its label has moved.
+        since = cut_at if table.run.replication else kill.earliest
+        if leads.touches(since, kill.latest):
+            return True
+    return False
+
+
+def _cut_off(table: Table, host: str) -> Intervals:
+    """Returns when partitions separated a host from a majority of the members, or of the coordinators."""
+    groups = [set(group) for group in (table.run.voters, table.run.coordinators) if group]
+
+    def lacks_majority(drops: frozenset[Fact]) -> bool:
+        unreachable = {link.peer for link in drops if link.host == host}
+        unreachable |= {link.host for link in drops if link.peer == host}
+        return any(2 * len(group - unreachable) <= len(group) for group in groups)
+
+    return table.timeline(("drops",), "recorded", lacks_majority).where()
+
+
 def check_probes(table: Table, findings: Findings) -> None:
-    """Adds a `probe-kill` finding for each server that a probe killed although nothing kept the server from running."""
+    """Adds a `probe-kill` finding for each running server that a probe killed, unless that was fencing."""
     for container, op in _kills(table):
-        if _impairment(table, op):
+        if _impairment(table, op) or _is_fencing(table, op):
             continue
         host, probe = container.host, op.value.probe
         message = f"the kubelet killed {host} for failing its {probe.describe()}, although its server was running"
@@ -58,11 +86,20 @@ def check_probes(table: Table, findings: Findings) -> None:
             if failure.value.probe == probe and kubelet.last_probed_at(op) <= failure.time <= op.latest
         ]
         finding = findings.new(PROBE_KILL, message, [*failures[-1:], op.index], [host], op.time)
-        finding.advice = (
-            f"Make the {probe.name} probe ({probe.action}) check only the server's own process, and leave checks that "
-            "need a quorum or a peer to the readiness probe. If it already does, raise its failureThreshold"
-        )
+        finding.advice = _advice(table, probe)
         findings.append(finding, ["presence"])
+
+
+def _advice(table: Table, probe: KubeletProbe) -> str:
+    if table.run.replication:  # the same probe may also be what fences a primary, so it must not be weakened
+        return (
+            f"Check why the {probe.name} probe ({probe.action}) fails for a server that is not an isolated primary. "
+            "Keep any part of it that fences an isolated primary"
+        )
+    return (
+        f"Make the {probe.name} probe ({probe.action}) check only the server's own process, and leave checks that "
+        "need a quorum or a peer to the readiness probe. If it already does, raise its failureThreshold"
+    )
 
 
 def check_probe_loops(table: Table, findings: Findings, kind: ViolationType) -> None:
@@ -79,7 +116,7 @@ def check_probe_loops(table: Table, findings: Findings, kind: ViolationType) -> 
         probe = kills[-1].value.probe
         message = f"the {probe.describe()} kept killing {host} after it was started, even with all faults healed"
         finding = findings.new(kind, message, [kills[-1].index], [host], kills[-1].time, killed_by_probe=1)
-        finding.advice = "Give the server enough time with a startup probe, and make no liveness probe need a peer"
+        finding.advice = "Give the server enough time with a startup probe, and let it start before its peers are up"
         findings.append(finding, ["presence", "absence"])
 
 
@@ -115,10 +152,8 @@ def describe(table: Table) -> list[str]:
     waits = [table.when("restarting", of=host).recorded - kubelet.held(table, host, "recorded") for host in pods]
     waited = format_duration(seconds(union(waits).within(0, table.stopping_at).length_ns))
     clauses = [f"pods waited {waited} for the kubelet to restart them" if any(waits) else "no pod was restarted"]
-    kills = Counter((op.value.host, op.value.probe, _impairment(table, op)) for _, op in _kills(table))
-    for (host, probe, impairment), count in kills.items():
-        times = f" {plural(count, 'time')}" if count > 1 else ""
-        clauses.append(f"the {probe.describe()} killed {host}{times} while it was {impairment or 'running'}")
+    for clause, count in Counter(_describe_kill(table, op) for _, op in _kills(table)).items():
+        clauses.append(f"{clause} ({plural(count, 'time')})" if count > 1 else clause)
     ended = [run for host in pods for run in kubelet.containers(table, host) if run.end]
     if deleted := sorted({run.host for run in ended if kubelet.ended_by(table, run) == "deletion"}):
         clauses.append(f"something other than Onethrone deleted or evicted {join_with_and(deleted)}")
@@ -127,6 +162,14 @@ def describe(table: Table) -> list[str]:
         if own:
             clauses.append(f"{host} exited by itself {plural(len(own), 'time')}")
     return [*clauses, *_describe_lost_volumes(table)]
+
+
+def _describe_kill(table: Table, kill: Op) -> str:
+    host, probe, impairment = kill.value.host, kill.value.probe.describe(), _impairment(table, kill)
+    if not impairment and _is_fencing(table, kill):
+        leader = "primary" if table.run.replication else "leader"
+        return f"fencing: the {leader} {host} was cut off from the majority, and its {probe} killed it"
+    return f"the {probe} killed {host} while it was {impairment or 'running'}"
 
 
 def _describe_lost_volumes(table: Table) -> Iterator[str]:

@@ -14,6 +14,7 @@ from onethrone.checker.watch import ConvergenceWatch
 from onethrone.harness.report.explanation import explanation_of
 from tests.checker.history_builder import partition
 from tests.checker.pod_histories import LIVENESS, PANIC, checked, cluster, exited, killed, kubelet, returns, stops
+from tests.checker.primary_builder import PrimaryHistoryBuilder
 
 
 def codes(verdict: Verdict) -> set[str]:
@@ -67,6 +68,50 @@ def test_an_exit_during_a_partition(
     if expected == {"probe-kill"}:
         assert verdict.outcome == "warnings"
         assert "liveness probe (GET :2379/health" in str(explanation_of(builder.ops, verdict))
+
+
+@pytest.mark.parametrize("source", [{"leader_label": "role=primary"}, {}], ids=["label", "log"])
+@pytest.mark.parametrize(
+    ("victim", "effects", "until", "is_fencing"),
+    [
+        pytest.param("n1", partition("n1", "n2 n3 d1 d2 d3"), 30, True, id="isolated"),
+        pytest.param("n1", partition("n1", "n2 n3"), 30, True, id="without-replicas"),
+        pytest.param("n1", partition("n1", "d1 d2"), 30, True, id="without-coordinators"),
+        pytest.param("n1", partition("n1", "n2 n3"), 17.5, True, id="healed-during-the-last-probe"),
+        pytest.param("n1", partition("n1", "n2 n3"), 12, False, id="healed-long-before"),
+        pytest.param("n1", partition("n1", "n3 d1"), 30, False, id="with-the-majority"),
+        pytest.param("n1", [{"paused": ["n2", "n3"]}], 30, False, id="last-working-server"),
+        pytest.param("n3", partition("n3", "n1 n2 d1 d2 d3"), 30, False, id="replica"),
+    ],
+)
+def test_only_the_kill_of_a_primary_without_a_majority_is_fencing(
+    tmp_path: Path, source: dict[str, Any], victim: str, effects: Any, until: float, is_fencing: bool
+) -> None:
+    builder = PrimaryHistoryBuilder(3, {"kubernetes": True}, **source)
+    builder.hit(effects, 10, until)
+    builder.idles("n1", 14)  # the failover is faster than the probe
+    builder.promote("n2", 14, "n3")
+    kubelet(builder, "killing", 18, victim, probe=LIVENESS)
+    stops(builder, 19, host=victim)
+    kubelet(builder, "started", 20, victim)
+    builder.started(victim, 20)
+    for replica in ("n1", "n3"):
+        builder.streams(replica, "n2", 31)
+    verdict = builder.finish().check(tmp_path)
+    assert ("probe-kill" not in codes(verdict)) == is_fencing
+    assert ("fencing: the primary n1 was cut off" in verdict.summary) == is_fencing
+    assert not [finding for finding in verdict.findings if "failureThreshold" in (finding.advice or "")]
+
+
+@pytest.mark.parametrize("steps_down", [False, True])
+def test_a_voter_needs_fencing_only_while_it_still_leads(tmp_path: Path, steps_down: bool) -> None:
+    builder = cluster()
+    builder.fault("f3", "partition", partition("n2", "n1 n3"), 10, 30, hosts=["n2"])
+    if steps_down:
+        builder.state("n2", at=11)
+    kubelet(builder, "killing", 12, "n2", probe=LIVENESS)
+    stops(builder, 12.5, host="n2")
+    assert ("probe-kill" in codes(checked(builder, tmp_path))) == steps_down
 
 
 @pytest.mark.parametrize(

@@ -112,13 +112,28 @@ def test_init_containers_sidecars_hooks_and_a_shell_wrapper_pass(tmp_path: Path)
     assert run_plan(VARIANTS / "etcd-wrapped/plan.toml", tmp_path).outcome == "passed"
 
 
-def test_an_operator_may_move_the_label_and_delete_pods(cluster: Cluster, tmp_path: Path) -> None:
-    operator = ["--namespace=test-operator", f"--filename={VARIANTS / 'operator/operator.yaml'}"]
+@pytest.fixture
+def operator(cluster: Cluster) -> Iterator[None]:
+    arguments = ["--namespace=test-operator", f"--filename={VARIANTS / 'operator/operator.yaml'}"]
     try:
-        cluster.kubectl("apply", *operator)
+        cluster.kubectl("apply", *arguments)
         cluster.kubectl("wait", "--namespace=test-operator", "--for=condition=Ready", "pod/operator")
-        run = run_plan(VARIANTS / "operator/plan.toml", tmp_path)
+        yield
     finally:
-        cluster.kubectl("delete", "--ignore-not-found", *operator)
+        cluster.kubectl("delete", "--ignore-not-found", *arguments)
+
+
+@pytest.mark.usefixtures("operator")
+def test_an_operator_may_move_the_label_and_delete_pods(tmp_path: Path) -> None:
+    run = run_plan(VARIANTS / "operator/plan.toml", tmp_path)
     assert run.outcome == "passed"
     assert "something other than Onethrone deleted" in report_text(run)
+
+
+@pytest.mark.usefixtures("operator")
+def test_a_probe_that_fences_an_isolated_primary_passes(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    run = run_plan(VARIANTS / "fencing-probe/plan.toml", tmp_path)
+    output = "".join(capfd.readouterr())
+    assert run.outcome == "passed"
+    assert "fencing: the primary" in output
+    assert "Advice" not in output
