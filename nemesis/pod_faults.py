@@ -41,14 +41,14 @@ class PodTraits(NamedTuple):
     Attributes:
         is_disposable: Whether the pods are in a namespace that was created for this run.
         has_external: Whether the API server, or a pod in another namespace, is among the coordinators.
-        keeps_data: Whether every member is known to mount a PersistentVolumeClaim.
+        spared: The fault types that are used only on request, because the user's pods might not recover from them.
         liveness_s: How long a member must fail its liveness probe to be killed, or 0 if there is no probe to outlast.
         operators: The hosts that the plan lists as coordinators, although they do not decide on failovers.
     """
 
     is_disposable: bool = True
     has_external: bool = False
-    keeps_data: bool = False
+    spared: tuple[str, ...] = ()
     liveness_s: float = 0.0
     operators: tuple[str, ...] = ()
 
@@ -65,7 +65,8 @@ class PodTraits(NamedTuple):
     @property
     def default_fault_types(self) -> list[str]:
         """The fault types to pick at random if the user chooses none."""
-        return [name for name in DEFAULT_FAULT_TYPES if name != DELETE_POD or self.is_disposable]
+        left_out = () if self.is_disposable else (DELETE_POD, *self.spared)
+        return [name for name in DEFAULT_FAULT_TYPES if name not in left_out]
 
     def allows(self, fault_type: str, target: str) -> bool:
         """Returns False if the fault could hit the process of a coordinator outside the namespace under test."""

@@ -1,4 +1,9 @@
-"""Installs the user's manifests, Helm chart and command in a fresh namespace, in that order, and removes them."""
+"""Installs the user's manifests, Helm chart and command in a fresh namespace, in that order, and removes them.
+
+A chart is a program, and can print different objects each time: `lookup` reads the cluster, and `randInt` throws dice.
+So Helm never installs the user's chart itself. We render the chart one last time, check those objects and hooks, and
+have Helm install that very text through `checked_chart`, whose only template prints it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.kubernetes import manifests, pods, secret_values, startup
+from onethrone.harness.kubernetes import manifests, pods, preflight, secret_values, startup
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.own_pods import RUN_LABEL, references_to
 from onethrone.harness.kubernetes.preflight import UserObjects
@@ -22,6 +27,7 @@ from onethrone.harness.terminal.progress import Progress
 
 _OFTEN_IN_CHARTS = "clusterroles,clusterrolebindings,crds,validatingwebhookconfigurations,mutatingwebhookconfigurations"
 _RELEASE_NAMESPACE = "meta.helm.sh/release-namespace"
+_CHECKED_CHART = Path(__file__).with_name("checked_chart")
 
 
 @dataclass(frozen=True)
@@ -43,35 +49,40 @@ class FreshNamespace:
 
     def install(self, progress: Progress) -> None:
         """Creates the namespace and installs the system. Raises UsageError."""
-        namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.kubectl.namespace}}
-        cluster_wide = self.installation.cluster_wide
-        crds = [each for each in cluster_wide if each["kind"] == manifests.CRD and not _is_hook(each)]
         try:
-            manifests.send(self.kubectl, "create", [self._owned(namespace)], "--validate=false")
-            if crds:
-                self._create_cluster_wide(crds, progress)
-                self.kubectl.run("wait", "--for=condition=Established", *map(manifests.title, crds))
-            self._create_cluster_wide([each for each in cluster_wide if each not in crds], progress)
-            files = [each for each in self.installation.files if each not in cluster_wide]
-            manifests.send(self.kubectl, "create", files)
+            self._install_files(progress)
+            if self.plan.chart:
+                self._install_chart(progress)
+            if self.plan.command:
+                with pinned_environment(self.kubectl) as environment:
+                    self._run("the install command", ["sh", "-ec", self.plan.command], environment)
         except KubectlFailed as error:
             raise UsageError(error.message, remedy="Fix the objects that the cluster has rejected.") from None
-        try:
-            self._run_installers()
         finally:
             try:
                 self._adopt_from_helm()
             except KubectlFailed as error:
                 progress.announce(f"Cluster-wide objects that Helm created may stay behind: {error}")
 
-    def _run_installers(self) -> None:
-        """Installs the chart, and runs the command. Raises UsageError."""
-        if self.plan.chart:
-            argv = [*manifests.helm_argv(self.plan, self.kubectl.namespace, "install"), "--skip-crds"]
-            self._run("`helm install`", argv, manifests.environment())
-        if self.plan.command:
-            with pinned_environment(self.kubectl) as environment:
-                self._run("the install command", ["sh", "-ec", self.plan.command], environment)
+    def _install_files(self, progress: Progress) -> None:
+        """Creates the namespace, all CRDs including the chart's, and the objects of the manifests."""
+        namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.kubectl.namespace}}
+        manifests.send(self.kubectl, "create", [self._owned(namespace)], "--validate=false")
+        files, cluster_wide = self.installation.files, self.installation.cluster_wide
+        if crds := [each for each in cluster_wide if each["kind"] == manifests.CRD and not _is_hook(each)]:
+            self._create_cluster_wide(crds, self.installation, progress)
+            self.kubectl.run("wait", "--for=condition=Established", *map(manifests.title, crds))
+        others = [each for each in files if each in cluster_wide and each not in crds]
+        self._create_cluster_wide(others, self.installation, progress)
+        manifests.send(self.kubectl, "create", [each for each in files if each not in cluster_wide])
+
+    def _install_chart(self, progress: Progress) -> None:
+        """Renders the chart now that its `lookup` can see the manifests' objects, checks it, and installs it."""
+        yaml = manifests.render_chart(self.plan, self.kubectl.namespace, manifests.WITH_LOOKUPS)
+        checked = preflight.confined(self.plan, self.kubectl, [], manifests.parse_chart(self.plan, yaml))
+        self._create_cluster_wide(checked.cluster_wide, checked, progress)
+        argv = manifests.helm_argv(self.plan, self.kubectl.namespace, "install", str(_CHECKED_CHART))
+        self._run("`helm install`", [*argv, "--set-file=objects=-"], manifests.environment(), stdin=yaml)
 
     def _adopt_from_helm(self) -> None:
         """Marks the cluster-wide objects that a chart's hooks, or a command's `helm install`, created as this run's."""
@@ -86,13 +97,13 @@ class FreshNamespace:
         self.resources.update(map(types.resource, found))
         manifests.send(self.kubectl, "patch", found, "--type=merge", f"--patch={patch}")
 
-    def _owned(self, manifest: Object) -> Object:
+    def _owned(self, manifest: Object, *, is_from_chart: bool = False) -> Object:
         """Returns a copy of a cluster-wide object that is marked as this run's."""
         metadata = {key: value for key, value in manifest["metadata"].items() if value and key != "namespace"}
         metadata["labels"] = {**metadata.get("labels", {}), RUN_LABEL: self.owner["metadata"]["name"]}
         if not self.keep:
             metadata["ownerReferences"] = references_to(self.owner)
-        if manifest in self.installation.chart:
+        if is_from_chart:
             # Helm cannot set an owner, but it adopts an existing object that has these marks.
             metadata["labels"]["app.kubernetes.io/managed-by"] = "Helm"
             metadata["annotations"] = metadata.get("annotations", {}) | {
@@ -101,36 +112,43 @@ class FreshNamespace:
             }
         return {**manifest, "metadata": metadata}
 
-    def _create_cluster_wide(self, objects: Sequence[Object], progress: Progress) -> None:
+    def _create_cluster_wide(self, objects: Sequence[Object], source: UserObjects, progress: Progress) -> None:
         """Creates those of the objects that do not exist yet. Raises UsageError if an existing one is in the way."""
         missing = {manifests.title(each): each for each in objects}
-        owned = list(map(self._owned, missing.values()))
-        for existing in manifests.send(self.kubectl, "get", owned, "--ignore-not-found"):
-            title = manifests.title(existing)
-            if run := existing["metadata"].get("labels", {}).get(RUN_LABEL):
+        wanted_objects = list(map(self._owned, missing.values()))
+        for existing in manifests.send(self.kubectl, "get", wanted_objects, "--ignore-not-found"):
+            title, run = manifests.title(existing), existing["metadata"].get("labels", {}).get(RUN_LABEL)
+            wanted = missing.pop(title)
+            if run == self.owner["metadata"]["name"]:  # a chart's CRD, which was created with the manifests
+                continue
+            if run:
                 remedy = "Runs with cluster-wide objects cannot overlap. If --keep left the object behind, delete it."
                 raise UsageError(f"{title} belongs to another run ({run})", remedy=remedy)
-            wanted = missing.pop(title)
-            if wanted in self.installation.chart and (wanted["kind"] != manifests.CRD or _is_hook(wanted)):
+            if wanted in source.chart and (wanted["kind"] != manifests.CRD or _is_hook(wanted)):
                 remedy = "Choose another `release` in [kubernetes], or turn the object off in the chart's values."
                 raise UsageError(f"the chart would replace the existing {title}", where=self.plan.chart, remedy=remedy)
             progress.announce(f"{title} already exists, and is used unchanged")
-        self.resources.update(map(self.installation.types.resource, missing.values()))
-        hooks = [each for each in missing.values() if _is_hook(each) and each in self.installation.chart]
+        self.resources.update(map(source.types.resource, missing.values()))
+        hooks = [each for each in missing.values() if _is_hook(each) and each in source.chart]
         self._hooks.extend(hooks)
-        manifests.send(self.kubectl, "create", [self._owned(each) for each in missing.values() if each not in hooks])
+        owned = [
+            self._owned(each, is_from_chart=each in source.chart) for each in missing.values() if each not in hooks
+        ]
+        manifests.send(self.kubectl, "create", owned)
 
-    def _run(self, what: str, argv: Sequence[str], environment: dict[str, str]) -> None:
+    def _run(self, what: str, argv: Sequence[str], environment: dict[str, str], stdin: bytes = b"") -> None:
         """Runs an installer. Raises UsageError if it fails, or waits for a pod that is stuck."""
         wait = startup.StartupWait(self.kubectl, self.plan, what)
         # `timeout` passes the signal on to its whole process group, so no child outlives the controller.
         argv = ["setpriv", "--pdeathsig=TERM", "timeout", "--kill-after=5", "1h", *argv]
-        with tempfile.TemporaryFile() as output:
+        with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as input_file:
+            input_file.write(stdin)
+            input_file.seek(0)
             process = subprocess.Popen(
                 argv,
                 cwd=self.plan.directory or None,
                 env=environment,
-                stdin=subprocess.DEVNULL,
+                stdin=input_file,
                 stdout=output,
                 stderr=output,
                 start_new_session=True,

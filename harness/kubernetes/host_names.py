@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from onethrone.harness import UsageError
-from onethrone.harness.kubernetes import install, pods, secret_values
+from onethrone.harness.kubernetes import install, pods, secret_values, startup, traits
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.plan.kubernetes import API_SERVER
 from onethrone.harness.plan.schema import Plan
@@ -32,7 +32,8 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
         plan = plan.with_key("kubernetes.coordinators", (*plan.kubernetes.coordinators, API_SERVER))
     table = plan.kubernetes
     if table.namespace and table.is_allowed:
-        return _with_running_pods(plan, Kubectl(table.context, table.namespace))
+        kubectl = Kubectl(table.context, table.namespace)
+        return _with_spared_faults(_with_running_pods(plan, kubectl), kubectl)
     if plan.hosts.names and bool(table.coordinators) == bool(table.coordinator_hosts):
         return plan
     objects = install.rendered(table)
@@ -100,6 +101,13 @@ def _with_running_pods(plan: Plan, kubectl: Kubectl) -> Plan:
         raise UsageError(
             f"cannot list the pods: {error}", remedy=f"Check that `{' '.join(kubectl.argv('get', 'pods'))}` works."
         ) from None
+
+
+def _with_spared_faults(plan: Plan, kubectl: Kubectl) -> Plan:
+    """Records which faults the run will leave out, so that a dry run and a campaign plan with the same ones."""
+    selected = startup.SelectedPods(kubectl, plan)
+    spared = traits.traits_of(plan.kubernetes, selected.members, selected.tested).spared
+    return plan.with_key("kubernetes.spared_faults", spared)
 
 
 def _with_names(plan: Plan, members: Iterable[str], coordinators: Iterable[str]) -> Plan:

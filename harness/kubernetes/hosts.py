@@ -19,6 +19,7 @@ import re
 import shlex
 import tarfile
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -37,6 +38,9 @@ from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.injector.pods import COMMAND, FOLDER
 from onethrone.nemesis.injector.pods.host_folders import LOGIN_SCRIPT, HostPod
+
+RESTART_S = 60.0
+"""How long the kubelet may take to restart a privileged pod that was killed."""
 
 
 @contextlib.contextmanager
@@ -75,6 +79,7 @@ class PodHosts:
         self._installed = installed
         self._folder = folder
         self._resolv_conf = ""
+        self._heal_problems: dict[str, str | None] = {}
         found = pods.coordinators(kubectl, plan.kubernetes) | pods.members(kubectl, plan.kubernetes)
         self.attached = [host for host in self.names if host in found and found[host].namespace == kubectl.namespace]
         self.external = {API_SERVER, *found}.intersection(self.names).difference(self.attached)
@@ -107,7 +112,7 @@ class PodHosts:
         (self._folder / "known_hosts").write_text(f"* {public_key}\n")
         archive, nodes = self._archive(), list(self._installed.agents)
         replacements = "|".join(_replacement_pattern(self.current[host]) for host in self.attached)
-        script = f"mkdir {FOLDER} && tar --extract -C {FOLDER} && {shlex.join([*COMMAND, 'serve', replacements])}"
+        script = f"chmod 755 {FOLDER} && tar --extract -C {FOLDER} && {shlex.join([*COMMAND, 'serve', replacements])}"
         signals.thread_map(lambda node: self._exec(node, "sh", "-c", script, stdin=archive), nodes)
         # Every host resolves names as the members do, even a client pod in another namespace.
         member = self.current[self.names[0]]
@@ -132,6 +137,29 @@ class PodHosts:
         self.current[host] = replace(pod, addresses=tuple(addresses))
         self._write_ssh_config()
         return addresses
+
+    def heal(self, host: str) -> str | None:
+        """Stops all injectors on the host's node, and undoes their faults. Returns why that failed, or None.
+
+        If our pod there was killed, this waits for the kubelet to restart it. Deleting the pod any sooner would
+        destroy the only record of the faults.
+        """
+        node = self._node_of(host)
+        if node not in self._heal_problems:
+            self._heal_problems[node] = self._heal_node(node)
+        return self._heal_problems[node]
+
+    def _heal_node(self, node: str) -> str | None:
+        deadline = time.monotonic() + RESTART_S
+        while True:
+            try:
+                self._exec(node, *COMMAND, "heal")
+            except KubectlFailed as error:
+                if time.monotonic() > deadline:
+                    return error.message
+            else:
+                return None
+            time.sleep(1)
 
     def _archive(self) -> bytes:
         """Returns a tar archive with our code and the run's SSH key, for the privileged pods."""

@@ -20,7 +20,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from onethrone.harness import UsageError
-from onethrone.harness.kubernetes import lifetime_on_host, manifests, own_pods, preflight, secret_values, startup
+from onethrone.harness.kubernetes import (
+    lifetime_on_host,
+    manifests,
+    own_pods,
+    preflight,
+    secret_values,
+    startup,
+    traits,
+)
 from onethrone.harness.kubernetes.fresh_namespace import FreshNamespace
 from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.kubernetes.manifests import rendered
@@ -66,17 +74,21 @@ def installed(
     """
     kubectl, own = _namespaces(plan, f"onethrone-{secrets.token_hex(4)}")
     installation = preflight.check(plan.kubernetes, kubectl, own)
+    credentials = preflight.pull_secret(plan.kubernetes, kubectl)
     is_fresh = not plan.kubernetes.namespace
     tested = [] if is_fresh else startup.wait_for_tested(kubectl, plan, may_have_operator=False)
     attached_to = [f"{kubectl.namespace}/{pod['metadata']['name']}" for pod in tested]
     if attached_to:
+        traits.check_default_faults(plan, tested)
         preflight.check_not_in_use(kubectl, attached_to)
     with contextlib.ExitStack() as stack:
         # The namespace is deleted before its pods, because they are the ones to delete it if we die in between.
         stack.callback(_delete, own, progress, "pods", "--all")
         stack.callback(_delete, own, progress, "namespace", own.namespace, "--wait=false")
         progress.log(f"creating the namespace {own.namespace} in {own.context}")
-        owner, *_ = _create_own(own, own_pods.namespace_with_cleanup(plan, own.namespace, attached_to))
+        owner, *_ = _create_own(own, own_pods.namespace_with_account(own.namespace, attached_to))
+        pull_secrets = [own_pods.pull_secret(credentials, owner)] if credentials else []
+        _create_own(own, [*pull_secrets, own_pods.cleanup(plan, own.namespace)])
         stack.enter_context(_heartbeat(own))
         if is_fresh:
             startup.wait_for_own(own, plan.kubernetes, [own_pods.CLEANUP])
@@ -90,6 +102,8 @@ def installed(
         agents = {node: f"agent-{number}" for number, node in enumerate(_agent_nodes(kubectl, tested), 1)}
         progress.log(f"starting a privileged pod on {', '.join(agents)}")
         run = Installed(kubectl, own, agents)
+        if is_fresh and client_hosts:
+            _create_own(kubectl, pull_secrets)
         _start_own_pods(plan, run, client_hosts, owner)
         yield run
 
@@ -181,12 +195,16 @@ def _delete(kubectl: Kubectl, progress: Progress, *arguments: str) -> None:
 def describe(plan: Plan, client_hosts: Sequence[str]) -> Iterator[str]:
     """Yields the lines of a dry run that list what `installed` would create. Raises UsageError as it would."""
     kubectl, own = _namespaces(plan, manifests.PLACEHOLDER)
-    nodes = "each node where the tested pods can run"
+    nodes, notes = "each node where the tested pods can run", []
     if plan.kubernetes.is_allowed:
         installation = preflight.check(plan.kubernetes, kubectl, own)
         objects, cluster_wide = installation.objects, installation.cluster_wide
+        preflight.pull_secret(plan.kubernetes, kubectl)
         if plan.kubernetes.namespace:
-            nodes = ", ".join(_agent_nodes(kubectl, startup.SelectedPods(kubectl, plan).tested))
+            selected = startup.SelectedPods(kubectl, plan)
+            traits.check_default_faults(plan, selected.tested)
+            nodes = ", ".join(_agent_nodes(kubectl, selected.tested))
+            notes = traits.notes(plan.kubernetes, selected.members, selected.tested)
     else:
         objects = rendered(plan.kubernetes)
         cluster_wide = [each for each in objects if _USUALLY_CLUSTER_WIDE.search(each["kind"])]
@@ -195,6 +213,8 @@ def describe(plan: Plan, client_hosts: Sequence[str]) -> Iterator[str]:
     yield f"  Namespace/{own.namespace}, in which Pod Security allows privileged pods"
     yield f"    a PRIVILEGED pod with hostPID and the image {plan.kubernetes.image}, on {nodes}"
     yield f"    a Pod, ServiceAccount, Role and RoleBinding named {own_pods.CLEANUP}, in case Onethrone is killed"
+    if plan.kubernetes.pull_secret:
+        yield f"    a copy of the Secret {plan.kubernetes.pull_secret}, here and next to any other pod of Onethrone's"
     if not plan.kubernetes.namespace:
         yield f"  Namespace/{kubectl.namespace}"
     yield from (f"    {manifests.title(each)}" for each in objects if each not in cluster_wide)
@@ -205,3 +225,4 @@ def describe(plan: Plan, client_hosts: Sequence[str]) -> Iterator[str]:
     if plan.kubernetes.namespace:
         writes = "writes test data" if plan.kubernetes.may_write else "writes no data"
         yield f"Injects faults into the running pods in the namespace {kubectl.namespace}, and {writes}."
+    yield from (f"Note: {note}." for note in notes)

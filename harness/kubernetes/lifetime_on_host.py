@@ -1,10 +1,12 @@
 """The main process of Onethrone's agents and cleanup pod. Standard library only.
 
-    python3 -c "$(cat lifetime_on_host.py)" NAMESPACE SILENCE_S
+    python3 -c "$(cat lifetime_on_host.py)" NAMESPACE SILENCE_S [HEAL_COMMAND...]
 
 The controller keeps changing an annotation on NAMESPACE. If that heartbeat stops for SILENCE_S seconds, this process
 deletes the namespace, and Kubernetes deletes everything that the namespace owns. Before this process exits, for
 whatever reason, it lets the fault injectors in its container undo their faults.
+
+A killed injector cannot do that. HEAL_COMMAND undoes what it has left, both when this process starts and when it exits.
 """
 
 import contextlib
@@ -14,6 +16,7 @@ import os
 import signal
 import socket
 import ssl
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -21,12 +24,14 @@ from typing import Any
 
 HEARTBEAT = "onethrone.invalid/heartbeat"
 READY_PORT = 7000
-"""Accepts connections once this process has shown that it can delete the namespace."""
+"""Accepts connections once this process has healed, and has shown that it can delete the namespace."""
 HEAL_S = 40
 """How long the injectors may take to undo their faults."""
 POLL_S = 3.0
 DELETE_ATTEMPTS = 10
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+ARCHIVE = Path("/onethrone/pods.pyz")
+"""The code of HEAL_COMMAND, which the controller uploads to an agent once it is ready."""
 API_ERRORS = (OSError, ValueError, http.client.HTTPException)
 
 
@@ -118,9 +123,21 @@ def heal_and_kill() -> None:
         time.sleep(0.1)
 
 
-def main(namespace: str, silence_s: float) -> None:
+def heal_leftovers(command: list[str]) -> bool:
+    """Undoes the faults of injectors that were killed. Returns False if some are still active."""
+    if not (command and ARCHIVE.exists()):  # without our code, nothing can have been injected
+        return True
+    try:
+        return subprocess.run(command, timeout=HEAL_S, check=False).returncode == 0
+    except subprocess.TimeoutExpired:
+        return False
+
+
+def main(namespace: str, silence_s: float, heal_command: list[str]) -> None:
     """Runs until the pod is deleted or the controller is gone."""
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    if not heal_leftovers(heal_command):  # first, because this does not need the API server
+        sys.exit("cannot undo the faults of the previous container")  # the kubelet will let us try again
     delete(f"{namespace}?dryRun=All")
     has_ipv6 = socket.has_dualstack_ipv6()
     family = socket.AF_INET6 if has_ipv6 else socket.AF_INET
@@ -129,9 +146,10 @@ def main(namespace: str, silence_s: float) -> None:
             must_delete = is_abandoned(namespace, silence_s)
     finally:
         heal_and_kill()
+        heal_leftovers(heal_command)
     if must_delete:
         delete(namespace)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], float(sys.argv[2]))
+    main(sys.argv[1], float(sys.argv[2]), sys.argv[3:])

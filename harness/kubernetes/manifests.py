@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -17,6 +18,8 @@ from onethrone.harness.systems.compose.secrets import map_strings
 CRD = "CustomResourceDefinition"
 PLACEHOLDER = "onethrone-xxxxxxxx"
 """Stands for the fresh namespace before a run has chosen its name."""
+WITH_LOOKUPS = "--dry-run=server"
+"""The option with which a chart's `lookup` function reads the cluster, as it does under `helm install`."""
 
 
 def rendered(plan: KubernetesPlan) -> list[Object]:
@@ -65,10 +68,9 @@ def _any_of(texts: Collection[str]) -> str:
     return "|".join(map(re.escape, texts)) or "(?!)"
 
 
-def helm_argv(plan: KubernetesPlan, namespace: str, verb: str) -> list[str]:
-    """Returns the command line of `helm install` or `helm template` for the plan's chart."""
-    options = [f"--kube-context={plan.context}", f"--namespace={namespace}"]
-    return ["helm", verb, plan.release, plan.chart, *options, *(f"--values={path}" for path in plan.values)]
+def helm_argv(plan: KubernetesPlan, namespace: str, verb: str, chart: str) -> list[str]:
+    """Returns the command line of `helm install` or `helm template` for the plan's release."""
+    return ["helm", verb, plan.release, chart, f"--kube-context={plan.context}", f"--namespace={namespace}"]
 
 
 def environment() -> dict[str, str]:
@@ -77,10 +79,20 @@ def environment() -> dict[str, str]:
 
 
 def of_chart(plan: KubernetesPlan, namespace: str) -> list[Object]:
-    """Returns the objects that the plan's chart would create, including CRDs and hooks. Raises UsageError."""
+    """Predicts the objects that the plan's chart will create, including CRDs and hooks. Raises UsageError."""
     if not plan.chart:
         return []
-    argv = [*helm_argv(plan, namespace, "template"), "--include-crds", "--skip-tests"]
+    if plan.is_allowed:
+        # This fails for a correct chart that needs a CRD or an object which the run has yet to create.
+        with contextlib.suppress(UsageError):
+            return parse_chart(plan, render_chart(plan, namespace, "--include-crds", WITH_LOOKUPS))
+    return parse_chart(plan, render_chart(plan, namespace, "--include-crds"))
+
+
+def render_chart(plan: KubernetesPlan, namespace: str, *options: str) -> bytes:
+    """Returns the YAML that `helm template` prints for the plan's chart, with these options. Raises UsageError."""
+    argv = [*helm_argv(plan, namespace, "template", plan.chart), "--skip-tests", *options]
+    argv += [f"--values={path}" for path in plan.values]
     try:
         if plan.is_allowed:
             argv += _capabilities(Kubectl(plan.context, namespace))
@@ -89,13 +101,19 @@ def of_chart(plan: KubernetesPlan, namespace: str) -> list[Object]:
         raise UsageError("helm is not installed", remedy="Install it, and add it to your PATH.") from None
     except subprocess.CalledProcessError as error:
         problem = f"`helm template` failed: {error.stderr.decode(errors='replace').strip()}"
-        raise UsageError(problem, where=plan.chart, remedy="Check the chart and its values.") from None
+        remedy = "Check the chart and its values, and that you have Helm 3.13 or later."
+        raise UsageError(problem, where=plan.chart, remedy=remedy) from None
     except subprocess.TimeoutExpired:
         raise UsageError(f"`helm template` timed out after {DEADLINE_S:g} s", where=plan.chart) from None
     except KubectlFailed as error:
         raise UsageError(error.message, where="kubernetes.context") from None
     # Helm may print the digest of a chart that it has pulled before the first document.
-    return _parse(plan.chart, "--filename=-", b"".join(result.stdout.partition(b"---\n")[1:]))
+    return b"".join(result.stdout.partition(b"---\n")[1:])
+
+
+def parse_chart(plan: KubernetesPlan, yaml: bytes) -> list[Object]:
+    """Returns the objects in the output of `render_chart`. Raises UsageError."""
+    return _parse(plan.chart, "--filename=-", yaml)
 
 
 def _capabilities(kubectl: Kubectl) -> list[str]:

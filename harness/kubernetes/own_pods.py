@@ -2,6 +2,9 @@
 
 An *agent* is a privileged pod that injects faults on one node. The *cleanup pod* is unprivileged, and starts before
 anything is installed. Each of them deletes the run's namespaces if the controller dies (`lifetime_on_host`).
+
+If an agent is killed, the kubelet restarts its container. The record of its active faults is on a volume that outlives
+the container, so the new one undoes them before it becomes ready.
 """
 
 from __future__ import annotations
@@ -13,13 +16,18 @@ from onethrone.harness.kubernetes import lifetime_on_host
 from onethrone.harness.kubernetes.kubectl import Object
 from onethrone.harness.kubernetes.pods import CLIENT_LABEL, CONTAINERS_FIELD
 from onethrone.harness.plan.schema import Plan
+from onethrone.nemesis.injector.pods import COMMAND, FOLDER
 
 RUN_LABEL = "onethrone.invalid/run"
 """The label of the namespaces and cluster-wide objects that a run creates. Its value is the agents' namespace."""
 ATTACHED_TO = "onethrone.invalid/attached-to"
 """The annotation on the agents' namespace that lists an attached run's pods, as NAMESPACE/NAME."""
 CLEANUP = "cleanup"
+PULL_SECRET = "onethrone-pull-secret"
 SILENCE_MIN_S = 45.0
+_AGENT_REQUESTS = {"cpu": "100m", "memory": "256Mi"}
+_IDLE_REQUESTS = {"cpu": "10m", "memory": "32Mi"}
+"""A pod without requests is the first victim when a node runs out of memory. Limits would only get it killed sooner."""
 _RBAC = "rbac.authorization.k8s.io"
 _UNPRIVILEGED = {
     "runAsNonRoot": True,
@@ -35,8 +43,8 @@ def silence_s(plan: Plan) -> float:
     return max(SILENCE_MIN_S, plan.nemesis.heal_after_s)
 
 
-def namespace_with_cleanup(plan: Plan, name: str, attached_to: Sequence[str]) -> list[Object]:
-    """Returns the agents' namespace, an account that may only read and delete that namespace, and the cleanup pod."""
+def namespace_with_account(name: str, attached_to: Sequence[str]) -> list[Object]:
+    """Returns the agents' namespace, and an account that may only read and delete that namespace."""
     labels = {RUN_LABEL: name, "pod-security.kubernetes.io/enforce": "privileged"}
     metadata = {"name": name, "labels": labels, "annotations": {ATTACHED_TO: " ".join(attached_to)}}
     rule = {"apiGroups": [""], "resources": ["namespaces"], "resourceNames": [name], "verbs": ["get", "delete"]}
@@ -45,15 +53,19 @@ def namespace_with_cleanup(plan: Plan, name: str, attached_to: Sequence[str]) ->
         "roleRef": {"apiGroup": _RBAC, "kind": "Role", "name": CLEANUP},
         "subjects": [{"kind": "ServiceAccount", "name": CLEANUP, "namespace": name}],
     }
-    # After an outage of the API server, the agents have exited, and only this pod is left to try again.
-    spec = {"restartPolicy": "OnFailure", "nodeSelector": {"kubernetes.io/os": "linux"}}
     return [
         {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata},
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": CLEANUP}},
         {**rbac, "kind": "Role", "rules": [rule]},
         {**rbac, "kind": "RoleBinding", **binding},
-        _pod(plan, CLEANUP, _lifetime(plan, name), serviceAccountName=CLEANUP, **spec),
     ]
+
+
+def cleanup(plan: Plan, namespace: str) -> Object:
+    """Returns the cleanup pod."""
+    # After an outage of the API server, this pod has exited, and has to try again.
+    spec = {"restartPolicy": "OnFailure", "nodeSelector": {"kubernetes.io/os": "linux"}}
+    return _pod(plan, CLEANUP, _lifetime(plan, namespace), serviceAccountName=CLEANUP, **spec)
 
 
 def references_to(namespace: Object) -> list[Object]:
@@ -64,10 +76,17 @@ def references_to(namespace: Object) -> list[Object]:
 
 def agent(plan: Plan, namespace: str, name: str, node: str) -> Object:
     """Returns the privileged pod for a node."""
+    container = _lifetime(plan, namespace, *COMMAND, "heal") | {
+        "securityContext": {"privileged": True, "runAsUser": 0},
+        "resources": {"requests": _AGENT_REQUESTS},
+        "volumeMounts": [{"name": "state", "mountPath": FOLDER}],
+    }
     return _pod(
         plan,
         name,
-        _lifetime(plan, namespace) | {"securityContext": {"privileged": True, "runAsUser": 0}},
+        container,
+        restartPolicy="OnFailure",
+        volumes=[{"name": "state", "emptyDir": {}}],
         serviceAccountName=CLEANUP,
         nodeName=node,
         hostPID=True,
@@ -85,18 +104,28 @@ def client(plan: Plan, host: str, name: str, node: str) -> Object:
     return pod
 
 
-def _lifetime(plan: Plan, namespace: str) -> Object:
+def pull_secret(original: Object, owner: Object) -> Object:
+    """Returns a copy of the user's pull secret, because a pod can only use one in its own namespace."""
+    metadata = {"name": PULL_SECRET, "ownerReferences": references_to(owner)}  # so that --keep does not keep it
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": metadata} | {
+        key: original[key] for key in ("type", "data")
+    }
+
+
+def _lifetime(plan: Plan, namespace: str, *heal_command: str) -> Object:
     """Returns the settings of a container that runs `lifetime_on_host`."""
     source = Path(lifetime_on_host.__file__).read_text(encoding="utf-8")
     probe = {"tcpSocket": {"port": lifetime_on_host.READY_PORT}, "periodSeconds": 1, "failureThreshold": 300}
-    return {"command": ["python3", "-c", source, namespace, str(silence_s(plan))], "startupProbe": probe}
+    return {"command": ["python3", "-c", source, namespace, str(silence_s(plan)), *heal_command], "startupProbe": probe}
 
 
 def _pod(plan: Plan, name: str, container: Object, **spec: object) -> Object:
     """Returns an unprivileged pod with Onethrone's image. `container` and `spec` override the defaults."""
     image = {"name": "onethrone", "image": plan.kubernetes.image, "imagePullPolicy": "IfNotPresent"}
-    containers = [{**image, "securityContext": _UNPRIVILEGED, **container}]
+    containers = [{**image, "securityContext": _UNPRIVILEGED, "resources": {"requests": _IDLE_REQUESTS}, **container}]
     defaults = {CONTAINERS_FIELD: containers, "restartPolicy": "Never", "terminationGracePeriodSeconds": 1}
+    if plan.kubernetes.pull_secret:
+        defaults["imagePullSecrets"] = [{"name": PULL_SECRET}]
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {**defaults, **spec}}
 
 

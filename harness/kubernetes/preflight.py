@@ -14,6 +14,7 @@ from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 
 _RBAC = "rbac.authorization.k8s.io"
+_PULL_SECRET_TYPES = ("kubernetes.io/dockerconfigjson", "kubernetes.io/dockercfg")
 
 _Permission = tuple[str, str, str, str]
 """Verbs separated by spaces, a resource, a namespace or "", and an object's name or ""."""
@@ -39,16 +40,19 @@ class UserObjects:
 
 
 def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> UserObjects:
-    """Returns what the plan installs. Raises UsageError if the context, the files or the permissions rule out a run."""
-    try:
-        kubectl.run("get", "--raw=/version", "--request-timeout=20s")
-    except KubectlFailed as error:
-        raise UsageError(
-            f"cannot use the context {plan.context}: {error.message}",
-            where="kubernetes.context",
-            remedy="Check that `kubectl config get-contexts` lists it, and that its cluster is running.",
-        ) from None
+    """Returns what the plan installs. Raises UsageError if the files or the permissions rule out a run."""
     files, chart = manifests.of_files(plan, kubectl.namespace), manifests.of_chart(plan, kubectl.namespace)
+    installation = confined(plan, kubectl, files, chart)
+    permissions = _permissions(plan, installation, kubectl.namespace, own.namespace)
+    _check_permissions(kubectl, [*permissions, *_permissions_to_create_roles(kubectl, installation.objects)])
+    nodes = kubectl.get("nodes")["items"]
+    if not any(map(_has_containerd, nodes)):
+        check_runtime(nodes)
+    return installation
+
+
+def confined(plan: KubernetesPlan, kubectl: Kubectl, files: list[Object], chart: list[Object]) -> UserObjects:
+    """Returns these objects, and masks their secrets. Raises UsageError if the chart names another namespace."""
     secret_values.hide([*files, *chart])
     installation = UserObjects(files, chart, manifests.ResourceTypes(kubectl, [*files, *chart]))
     for each in chart:
@@ -59,12 +63,24 @@ def check(plan: KubernetesPlan, kubectl: Kubectl, own: Kubectl) -> UserObjects:
                 where=plan.chart,
                 remedy="Change the chart's values, or pass the output of `helm template` as `manifests`.",
             )
-    permissions = _permissions(plan, installation, kubectl.namespace, own.namespace)
-    _check_permissions(kubectl, [*permissions, *_permissions_to_create_roles(kubectl, installation.objects)])
-    nodes = kubectl.get("nodes")["items"]
-    if not any(map(_has_containerd, nodes)):
-        check_runtime(nodes)
     return installation
+
+
+def pull_secret(plan: KubernetesPlan, kubectl: Kubectl) -> Object | None:
+    """Returns the Secret that the plan names for Onethrone's image, or None if it names none. Raises UsageError."""
+    if not plan.pull_secret:
+        return None
+    namespace, _, name = plan.pull_secret.partition("/")
+    remedy = f"Create it with `kubectl --namespace={namespace} create secret docker-registry {name} ...`."
+    try:
+        secret = Kubectl(kubectl.context, namespace).get("secret", name)
+    except KubectlFailed as error:
+        raise UsageError(error.message, where="kubernetes.pull_secret", remedy=remedy) from None
+    if secret["type"] not in _PULL_SECRET_TYPES:
+        problem = f"the Secret {plan.pull_secret} has the type {secret['type']}, so it holds no registry credentials"
+        raise UsageError(problem, where="kubernetes.pull_secret", remedy=remedy)
+    secret_values.hide([secret])
+    return secret
 
 
 def _permissions(plan: KubernetesPlan, installation: UserObjects, tested: str, own: str) -> Iterator[_Permission]:
@@ -88,6 +104,11 @@ def _permissions(plan: KubernetesPlan, installation: UserObjects, tested: str, o
         yield "list", "pods", selector.rpartition(":")[0] or tested, ""
     if not plan.namespace:
         yield "list", "secrets", tested, ""
+    if plan.pull_secret:
+        namespace, _, name = plan.pull_secret.partition("/")
+        yield "get", "secrets", namespace, name
+        yield "create", "secrets", own, ""
+        yield "create", "secrets", own if plan.namespace else tested, ""  # where the client pods are
     if plan.chart:
         yield "create update", "secrets", tested, ""  # Helm stores its release in one
     for each in installation.objects:

@@ -67,7 +67,8 @@ class StartupWait:
         if problem == "image" and containers_of(pod)[0]["image"] == image:
             remedy = (
                 "Build Onethrone's image with `onethrone hosts images kubernetes`, and load it into every node with "
-                "the command that it prints, such as `kind load image-archive onethrone-agent.tar`."
+                "the command that it prints, such as `kind load image-archive onethrone-agent.tar`. For a private "
+                "registry, set `pull_secret` under [kubernetes]."
             )
         if problem == "container":
             with contextlib.suppress(KubectlFailed):
@@ -134,6 +135,7 @@ class SelectedPods:
     """The members and coordinators that exist right now. Raises UsageError if one of them cannot be tested.
 
     Attributes:
+        members: The pods that can become leader.
         tested: The pods in the namespace under test, which faults can affect.
         mismatch: How the pods differ from those that the plan expects, or None.
     """
@@ -141,7 +143,7 @@ class SelectedPods:
     def __init__(self, kubectl: Kubectl, plan: Plan) -> None:
         selectors = [selector for selector in plan.kubernetes.coordinators if selector != API_SERVER]
         found = {selector: pods.select(kubectl, selector) for selector in (plan.kubernetes.members, *selectors)}
-        members = found[plan.kubernetes.members]
+        self.members = members = found[plan.kubernetes.members]
         coordinators = [pod for selector in selectors for pod in found[selector]]
         by_uid = {pod["metadata"]["uid"]: pod for pod in (*members, *coordinators)}
         self.tested = [pod for pod in by_uid.values() if pod["metadata"]["namespace"] == kubectl.namespace]

@@ -277,8 +277,8 @@ class Inputs:
             return self._file_item(Path(path)).marker
 
         table |= {key: left_out.map_texts(table[key], marked) for key in (*FILE_KEYS, "directory") if key in table}
-        table.pop("context", None)
-        table.pop("allowed_context", None)
+        for key in ("context", "allowed_cluster", "allowed_context", "pull_secret"):  # they name the sender's cluster
+            table.pop(key, None)
 
     def _original_folder(self, system: Path) -> Path:
         """Returns the folder to which a system file's paths were relative before the run copied the file.

@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness.formats.toml import Problem
-from onethrone.nemesis.pod_faults import PodTraits
+from onethrone.nemesis.pod_faults import DELETE_POD, PodTraits
 
 API_SERVER = "api-server"
 """The entry of `coordinators`, and the name of the host, that stands for the Kubernetes API server."""
@@ -35,6 +35,7 @@ _FORMATS = {
     "coordinators": (f"({_NAME}:)?{_SELECTOR}", f'a list of "{API_SERVER}", "SELECTOR" or "NAMESPACE:SELECTOR"'),
     "leader_label": (r"|[\w./-]+=[\w.-]+", 'one label with its value, such as "role=primary"'),
     "image": (r"\S+", "the name of a container image"),
+    "pull_secret": (f"|{_NAME}/{_NAME}", 'the namespace and name of a Secret, such as "default/registry-login"'),
     "coordinator_hosts": (_NAME, "a list of pod names"),
     **dict.fromkeys(("namespace", "container", "leader_lease"), (f"|{_NAME}", "a Kubernetes name in lowercase")),
 }
@@ -46,8 +47,11 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
     context: str = ""
     """The kubeconfig context to use. Onethrone never falls back to the current context."""
+    allowed_cluster: str = ""
+    """The cluster on which you allow faults: the UID of its namespace kube-system. A run starts only if `context` leads
+    to that cluster."""
     allowed_context: str = ""
-    """The context on which you allow faults. A run starts only if this equals `context`."""
+    """Ignored, because a name does not identify a cluster. Runs of release 0.6 have this key."""
     manifests: tuple[str, ...] = ()
     """The files or folders with manifests to install in a fresh namespace."""
     chart: str = ""
@@ -77,8 +81,13 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
     "NAMESPACE:SELECTOR" for pods in another namespace."""
     coordinator_hosts: tuple[str, ...] = ()
     """The host names of the coordinators. Onethrone fills this in."""
+    spared_faults: tuple[str, ...] = (DELETE_POD,)
+    """With `namespace`, the fault types that a default run leaves out, because the pods might not recover from them.
+    Onethrone fills this in."""
     image: str = DEFAULT_IMAGE
     """The image of Onethrone's own pods."""
+    pull_secret: str = ""
+    """The existing Secret with the registry credentials for `image`, as "NAMESPACE/NAME"."""
 
     @property
     def enabled(self) -> bool:
@@ -87,8 +96,8 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
     @property
     def is_allowed(self) -> bool:
-        """True if the user has allowed Onethrone to use the context."""
-        return bool(self.context) and self.context == self.allowed_context
+        """True if the user has allowed a cluster. `harness.runs.consent` checks that the context still leads to it."""
+        return bool(self.context and self.allowed_cluster)
 
     @property
     def marks_leader(self) -> bool:
@@ -100,7 +109,8 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
         """What the plan alone says about the possible faults. `harness.kubernetes.traits` adds the pod specs."""
         namespaces = {selector.rpartition(":")[0] for selector in self.coordinators}
         has_external = API_SERVER in self.coordinators or bool(namespaces - {"", self.namespace})
-        return PodTraits(is_disposable=not self.namespace, has_external=has_external)
+        spared = self.spared_faults if self.namespace else ()
+        return PodTraits(is_disposable=not self.namespace, has_external=has_external, spared=spared)
 
     @property
     def may_write(self) -> bool:
@@ -111,6 +121,10 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
     def files(self) -> tuple[str, ...]:
         """The local files and folders to install, once `with_paths` has told them apart from names and URLs."""
         return tuple(filter(os.path.isabs, (*self.manifests, self.chart, *self.values)))
+
+    def without_cluster(self) -> KubernetesPlan:
+        """Returns the table without the keys that choose and allow a cluster."""
+        return msgspec.structs.replace(self, context="", allowed_cluster="", allowed_context="")
 
     def with_paths(self, folder: Path) -> KubernetesPlan:
         """Returns the table with its paths resolved against `folder`. A chart in a repository keeps its name."""

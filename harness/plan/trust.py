@@ -44,7 +44,13 @@ from onethrone.harness.systems.lease.file import STORE_COPY, store_file, store_o
 from onethrone.harness.systems.toml_system import programs, schema, sources
 
 OPTION = Option("trust", True)
-CONSENT = ("hosts.allowed", "hosts.allow_host_clock", "kubernetes.allowed_context", "kubernetes.allow_writes")
+CONSENT = (
+    "hosts.allowed",
+    "hosts.allow_host_clock",
+    "kubernetes.allowed_cluster",
+    "kubernetes.allowed_context",  # it allows nothing any more, but the seals of release 0.6 cover it
+    "kubernetes.allow_writes",
+)
 
 _HOST = r"\w[\w.@-]*"
 _PROVISIONED = r"(?:lab|containers|vms):\d+"
@@ -68,6 +74,7 @@ _DATA = {
     "*_s": r"[\d. smhd]+",
     "kubernetes.context": ANY_TEXT,  # it is used only if the user allows it by name
     "kubernetes.coordinator_hosts": _HOST,
+    "kubernetes.spared_faults": ANY_TEXT,  # a run looks at the pods again
     "fast_variant_of": ANY_TEXT,
     "workload.writes": ANY_TEXT,
     "applications.name": r"\w[\w.-]*",
@@ -95,6 +102,7 @@ _EFFECTS = {
     **{f"kubernetes.{key}": "this is installed on your cluster, with your permissions" for key in FILE_KEYS},
     "kubernetes.command": "this command runs on this machine, with access to your kubeconfig",
     "kubernetes.image": "this image runs as a privileged pod on your cluster's nodes",
+    "kubernetes.pull_secret": "this Secret is read from your cluster, and used to log in to the image's registry",
     "kubernetes.namespace": "faults are injected into the pods that already run in this namespace",
     "kubernetes.members": "faults are injected into these pods",
     "notify.url": "results are sent to this URL, along with the value of any environment variable that it names",

@@ -24,7 +24,8 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import ConnectionRefused, HostError, UnusableHosts, UsageError, masking
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.kubernetes import coordinators, traits
-from onethrone.harness.kubernetes.pods import dns_names, select
+from onethrone.harness.kubernetes.pods import dns_names
+from onethrone.harness.kubernetes.startup import SelectedPods
 from onethrone.harness.plan.application_hosts import with_applications
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import Plan, system_of
@@ -112,9 +113,9 @@ def _attach_once(plan: Plan, cluster: ConnectedHosts, directory: str, dry_run: b
         system = with_applications(system, plan.applications, ensemble, dns_names(cluster.pods.kubectl))
     warnings, pod_traits = list(old.warnings) if old else [], None
     if in_pods and cluster.pods:
-        members = select(cluster.pods.kubectl, plan.kubernetes.members)
-        warnings += traits.notes(plan.kubernetes, members)
-        pod_traits = traits.traits_of(plan.kubernetes, members)
+        selected = SelectedPods(cluster.pods.kubectl, plan)
+        warnings += traits.notes(plan.kubernetes, selected.members, selected.tested)
+        pod_traits = traits.traits_of(plan.kubernetes, selected.members, selected.tested)
     return AttachedSystem(system, ensemble, running, config, warnings, clients, pod_traits), ensemble
 
 

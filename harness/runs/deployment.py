@@ -202,10 +202,8 @@ class Deployment:
 
         Returns False if the run's folder must stay, because something is still broken or the host did not answer.
         """
-        remote, privilege = self._cluster.remotes[host], self._cluster.privilege[host]
-        folder = SharedFolder(remote, privilege, self.installation.directory, deadline_s=leftovers.DEADLINE_S)
         try:
-            outcome = json.loads(folder.run(_HEAL)) or {}
+            outcome = self._run_heal_command(host)
         except (*UNREACHABLE, ValueError) as error:
             LOG.warning("%s: could not undo the faults: %s", host, error)
             advice = _POD_CLEANUP_ADVICE if self._cluster.pods else _HOST_CLEANUP_ADVICE
@@ -218,6 +216,12 @@ class Deployment:
             self._monitor.announce(f"{host}: stopped the server that the fault injector left running (process {pids})")
         self.still_broken += [f"{host}: {problem}" for problem in outcome.get("stuck", ())]
         return not outcome.get("stuck")
+
+    def _run_heal_command(self, host: str) -> dict[str, Any]:
+        """Returns the result of `watchdog.heal_folder` on the host. Raises one of UNREACHABLE, or ValueError."""
+        remote, privilege = self._cluster.remotes[host], self._cluster.privilege[host]
+        folder = SharedFolder(remote, privilege, self.installation.directory, deadline_s=leftovers.DEADLINE_S)
+        return json.loads(folder.run(_HEAL)) or {}
 
     # ---- servers -----------------------------------------------------------------------------------------------------
 

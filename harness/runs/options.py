@@ -283,9 +283,9 @@ def with_pods(plan: plans.Plan, options: Options, where: Path | str, *, dry_run:
         return plan
     from onethrone.harness.kubernetes import host_names  # too slow to import for shell completion
 
-    plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))
     toml.raise_problems(where, checks.kubernetes_problems(plan))
-    if not dry_run:
+    plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))
+    if plan.kubernetes.is_allowed or not dry_run:  # a dry run reads the cluster only if there is consent
         consent.check_plan(plan)
     return host_names.with_hosts(with_start_timeout(plan, options), current_progress(), dry_run=dry_run)
 

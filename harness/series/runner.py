@@ -337,7 +337,7 @@ def program_hash(plan: Plan) -> str:
     fast = (plan.time.speedup,) if plan.time.speedup > 1 else ()
     policy = (warning_policy.of_plan(plan),) if plan.fail_on or plan.accept else ()
     applications = plan.applications or ()
-    pods = (replace(plan.kubernetes, context="", allowed_context=""),) if plan.kubernetes.enabled else ()
+    pods = (plan.kubernetes.without_cluster(),) if plan.kubernetes.enabled else ()
     return hashlib.sha256(msgspec.json.encode(tested + custom + fast + policy + applications + pods)).hexdigest()[:16]
 
 

@@ -195,7 +195,7 @@ system = "etcd"
 names = ["etcd-0", "etcd-1", "etcd-2"]
 [kubernetes]
 context = "fuzz"
-allowed_context = "fuzz"
+allowed_cluster = "fuzz"
 manifests = ["."]
 chart = "repo/etcd"
 values = ["."]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import subprocess
 from collections.abc import Iterator
@@ -15,9 +16,10 @@ from onethrone.harness.kubernetes import install, startup
 from onethrone.harness.kubernetes.kubectl import Object
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.runs import consent
 from onethrone.harness.terminal.progress import Progress
-from tests.support.kubernetes_cluster import Cluster
-from tests.support.kubernetes_cluster.pods import idle_pod
+from tests.support.kubernetes_cluster import NODES, Cluster
+from tests.support.kubernetes_cluster.pods import idle_pod, wait_until_ready
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600), pytest.mark.usefixtures("cluster")]
 
@@ -32,6 +34,25 @@ signal.sigwait([signal.SIGTERM])
 time.sleep(2)
 print("healed", flush=True)
 """
+LOOKS_UP_SECRET = """
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: found}
+data:
+  type: "{{ (lookup "v1" "Secret" .Release.Namespace "db").type }}"
+  text: "{{ `{{ fail 1 }}` }}"
+"""
+REGISTRY = """
+import http.server
+class Refuse(http.server.BaseHTTPRequestHandler):
+    def do_HEAD(self):
+        print(self.headers["Authorization"], flush=True)
+        self.send_response(401)
+        self.send_header("WWW-Authenticate", 'Basic realm="test"')
+        self.end_headers()
+http.server.HTTPServer(("127.0.0.1", 5000), Refuse).serve_forever()
+"""
+"""Logs the credentials with which a node tries to pull an image."""
 
 
 @pytest.fixture(autouse=True)
@@ -65,6 +86,14 @@ def member(container: Object | None = None, node: str = "n1", **metadata: str) -
     return pod
 
 
+def crashing_member() -> Object:
+    """Returns a member that logs its password and exits. It is an init container, so the pod never looks started."""
+    pod = member()
+    crash = {"name": "crash", "args": ["sh", "-c", "echo wrong $password; exit 3"], **USES_SECRET}
+    pod["spec"]["initContainers"] = [pod["spec"]["containers"][0] | crash]
+    return pod
+
+
 def write(path: Path, *objects: Object) -> str:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text("".join(f"---\n# an object\n{json.dumps(each, indent=1)}\n" for each in objects))
@@ -78,7 +107,7 @@ def chart(folder: Path, *objects: Object) -> str:
 
 
 def plan_with(context: str = "onethrone-test", members: str = "app=db", **keys: Any) -> Plan:
-    table = KubernetesPlan(context=context, allowed_context=context, members=members, **keys)
+    table = consent.on_context(KubernetesPlan(members=members, **keys), context)
     return Plan(seed=1, system="etcd", kubernetes=table)
 
 
@@ -141,6 +170,70 @@ def test_a_chart_cannot_leave_its_namespace_or_replace_an_object(existing_role: 
     assert "would replace the existing" in refusal(plan_with(chart=chart(tmp_path, hook)))
 
 
+@pytest.mark.parametrize("is_hook", [True, False], ids=["hook", "object"])
+@pytest.mark.parametrize("wanted", ['"kube-system"', ".Release.Namespace"], ids=["exists-before", "exists-later"])
+def test_a_chart_cannot_hide_an_object_behind_lookup(
+    namespace: Cluster, wanted: str, is_hook: bool, tmp_path: Path
+) -> None:
+    namespace.kubectl("create", "configmap", "settings", "--from-literal=owner=user")
+    metadata: Object = {"name": "settings" if is_hook else "new", "namespace": namespace.namespace_name}
+    if is_hook:
+        metadata["annotations"] = {"helm.sh/hook": "pre-install"}
+    outside = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}, indent=1)
+    plan = plan_with(chart=chart(tmp_path, member()))
+    condition = f'if lookup "v1" "Namespace" "" {wanted}'
+    (tmp_path / "templates/hidden.yaml").write_text(f"{{{{ {condition} }}}}\n{outside}\n{{{{ end }}}}\n")
+    assert f"ConfigMap/{metadata['name']} outside" in refusal(plan)
+    assert namespace.get("configmap/settings")["data"] == {"owner": "user"}
+    assert not remains(namespace, "configmap/new")
+    if "Release" not in wanted:
+        with pytest.raises(UsageError, match="outside the run's fresh namespace"):
+            list(install.describe(plan, ()))
+
+
+def test_a_hidden_hook_cannot_replace_a_cluster_wide_object(existing_role: str, tmp_path: Path) -> None:
+    plan = plan_with(chart=chart(tmp_path, member()))
+    hook = json.dumps(role(existing_role, {"helm.sh/hook": "pre-install"}), indent=1)
+    condition = '{{ if lookup "v1" "Namespace" "" .Release.Namespace }}'
+    (tmp_path / "templates/hidden.yaml").write_text(f"{condition}\n{hook}\n{{{{ end }}}}\n")
+    assert "would replace the existing" in refusal(plan)
+
+
+def test_a_chart_can_look_up_the_manifests_and_is_rendered_only_once(tmp_path: Path) -> None:
+    plan = plan_with(manifests=(write(tmp_path / "db.yaml", SECRET),), chart=chart(tmp_path / "chart", member()))
+    (tmp_path / "chart/templates/found.yaml").write_text(LOOKS_UP_SECRET)
+    with install.installed(plan, Progress(), ()) as run:
+        assert run.kubectl.get("configmap/found")["data"] == {"type": "Opaque", "text": "{{ fail 1 }}"}
+
+
+def test_own_pods_request_resources_and_log_in_to_the_registry(namespace: Cluster, tmp_path: Path) -> None:
+    registry = {"image": "lab.invalid/python", "command": ["python3", "-c", REGISTRY], "args": []}
+    registry_pods = [idle_pod(node, registry, hostNetwork=True, nodeName=node) for node in NODES]
+    namespace.create(*registry_pods)
+    wait_until_ready(namespace, *NODES)
+    login = ["--docker-server=localhost:5000", "--docker-username=user", f"--docker-password={PASSWORD}"]
+    namespace.kubectl("create", "secret", "docker-registry", "login", *login)
+    keys: Object = {
+        "manifests": (write(tmp_path / "db.yaml", member()),),
+        "pull_secret": f"{namespace.namespace_name}/login",
+    }
+
+    assert "cannot start" in refusal(plan_with(image="localhost:5000/agent", **keys))
+    logs = "".join(namespace.kubectl("logs", node) for node in NODES)
+    assert base64.b64encode(f"user:{PASSWORD}".encode()).decode() in logs
+
+    with install.installed(plan_with(**keys), Progress(), ["app"]) as run:
+        for pod in [*run.own.get("pods")["items"], run.kubectl.get("pod/onethrone-client-1")]:
+            assert pod["status"]["qosClass"] == "Burstable"
+            [reference] = pod["spec"]["imagePullSecrets"]
+            assert Cluster(namespace.folder, pod["metadata"]["namespace"]).get(f"secret/{reference['name']}")
+
+
+def test_an_unknown_context_is_an_error() -> None:
+    with pytest.raises(UsageError, match="cannot use the context typo"):
+        plan_with("typo")
+
+
 def test_keep_leaves_the_system_but_no_privileged_pod(cluster: Cluster, tmp_path: Path) -> None:
     plan = plan_with(manifests=(write(tmp_path / "db.yaml", member()),))
     with install.installed(plan, Progress(), (), keep=True) as run:
@@ -171,14 +264,14 @@ def test_an_attached_run_is_exclusive_and_its_agent_waits_for_injectors(namespac
     [
         (member({"image": "lab.invalid/missing"}), {}, "lab.invalid/missing"),
         (member(), {"image": "lab.invalid/missing"}, "kind load image-archive"),
-        (member({"args": ["sh", "-c", "echo wrong $password; exit 3"], **USES_SECRET}), {}, "wrong ****"),
+        (crashing_member(), {}, "wrong ****"),
         (member(node="n9"), {}, "Unschedulable: 0/3 nodes"),
         (member(), {"members": "app=typo"}, 'no pod matches the selector "app=typo"'),
         (member(), {"command": "echo oops; exit 4"}, "exit code 4:\n  oops"),
-        (member(), {"context": "typo"}, "cannot use the context typo"),
+        (member(), {"pull_secret": "default/typo"}, "create secret docker-registry typo"),
         ({"stringData": {"password": PASSWORD}}, {}, "cannot read the manifests"),
     ],
-    ids=["image", "own-image", "crash", "node", "selector", "command", "context", "kind"],
+    ids=["image", "own-image", "crash", "node", "selector", "command", "pull-secret", "kind"],
 )
 def test_a_failed_installation_says_why(pod: Object, keys: Object, expected: str, tmp_path: Path) -> None:
     assert expected in refusal(plan_with(manifests=(write(tmp_path / "db.yaml", SECRET, pod),), **keys))
@@ -191,8 +284,9 @@ def test_missing_permissions_are_listed_together(
     namespace.kubectl("create", "rolebinding", "reader", "--role=reader", "--user=guest")
     config = json.loads(namespace.kubectl("config", "view", "--flatten", "--minify", "--output=json"))
     config["users"][0]["user"]["as"] = "guest"
+    plan = plan_with(namespace=namespace.namespace_name)
     monkeypatch.setenv("KUBECONFIG", write(tmp_path / "kubeconfig", config))
-    message = refusal(plan_with(namespace=namespace.namespace_name))
+    message = refusal(plan)
     assert f"\n  watch, delete: pods in the namespace {namespace.namespace_name}" in message
     assert "create: pods/exec" in message
 

@@ -1,4 +1,4 @@
-"""After `kill -9` of the controller, every fault is undone, and everything that the run created goes away."""
+"""After `kill -9` of the controller or the agents, every fault is undone, and what the run created goes away."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import re
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -31,8 +32,9 @@ def injected(folder: Path) -> set[str]:
     return {op["f"] for op in map(json.loads, lines) if op["process"] == "nemesis" and op["type"] == "ok"}
 
 
-def kill_during_faults(folder: Path, source: str) -> str:
-    """Starts a run, kills it while all FAULTS are active, and returns the namespace of its agents."""
+@contextlib.contextmanager
+def during_faults(folder: Path, source: str) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
+    """Starts a run, and yields it and its agents' namespace once all FAULTS are active. Kills the run afterward."""
     (folder / "plan.toml").write_text(f'system = "etcd"\n[kubernetes]\nmembers = "app=etcd"\n{source}\n')
     faults = [
         f'[[fault]]\ntype = "{name}"\ntargets = "host:{pod}"\nat = "1s"\nfor = "600s"' for pod, name in FAULTS.items()
@@ -45,10 +47,16 @@ def kill_during_faults(folder: Path, source: str) -> str:
         try:
             wait_for(lambda: run.poll() is not None or injected(folder) >= set(FAULTS.values()), "faults", WAIT_S)
             assert run.poll() is None, output.read_text()
+            yield run, re.findall(r"onethrone-\w+-agents", output.read_text())[0]
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(run.pid, signal.SIGKILL)
-    return str(re.findall(r"onethrone-\w+-agents", output.read_text())[0])
+
+
+def kill_during_faults(folder: Path, source: str) -> str:
+    """Starts a run, kills it while all FAULTS are active, and returns the namespace of its agents."""
+    with during_faults(folder, source) as (_, agents):
+        return agents
 
 
 def processes(name: str, file: str) -> list[Path]:
@@ -84,16 +92,61 @@ def firewall_rules(namespace: Cluster, pod: str) -> bytes:
     return subprocess.check_output(argv, env={"PATH": f"{namespace.folder}/usr/sbin:/usr/sbin:/usr/bin"}, timeout=60)
 
 
-def test_attached_pods_recover(namespace: Cluster, tmp_path: Path) -> None:
+@pytest.fixture
+def running_etcd(namespace: Cluster) -> str:
+    """Starts etcd in the namespace, and returns the line of a plan that attaches to it."""
     # Without liveness probes, only Onethrone can end the pause.
     manifests = ETCD.read_text().replace("livenessProbe:", "startupProbe:")
     namespace.kubectl("create", "--filename=-", stdin=manifests)
     wait_until_ready(namespace, *FAULTS)
-    agents = kill_during_faults(tmp_path, f'namespace = "{namespace.namespace_name}"')
-    assert firewall_rules(namespace, "etcd-0")
-    wait_until_removed(namespace, agents)
+    return f'namespace = "{namespace.namespace_name}"'
+
+
+def assert_recovered(namespace: Cluster) -> None:
     wait_until_ready(namespace, *FAULTS)
     assert [firewall_rules(namespace, pod) for pod in FAULTS] == [b"", b"", b""]
+    assert not [server for server in processes("etcd", "comm") if "State:\tT" in (server / "status").read_text()]
     restarts = [pod["status"]["containerStatuses"][0]["restartCount"] for pod in namespace.get("pods")["items"]]
     assert restarts[1] == 0, "the paused server must have been resumed"
     assert restarts[2] > 0
+
+
+def test_attached_pods_recover(namespace: Cluster, running_etcd: str, tmp_path: Path) -> None:
+    agents = kill_during_faults(tmp_path, running_etcd)
+    assert firewall_rules(namespace, "etcd-0")
+    wait_until_removed(namespace, agents)
+    assert_recovered(namespace)
+
+
+def kill_agents(cluster: Cluster, agents: str) -> None:
+    """Kills all processes in the agents' containers at once, as the kernel does when a node runs out of memory."""
+    pods = [pod for pod in Cluster(cluster.folder, agents).get("pods")["items"] if pod["spec"].get("hostPID")]
+    # The node's own processes also see a pod's mounts, but not at this path.
+    in_agents = set(processes(" /onethrone ", "mountinfo"))
+    victims = [each for pod in pods for each in processes(pod["metadata"]["uid"], "mountinfo") if each in in_agents]
+    assert len(victims) > len(pods)
+    for number in (signal.SIGSTOP, signal.SIGKILL):  # stopped first, so that no watchdog sees its injector die
+        for process in victims:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(int(process.name), number)
+
+
+def test_a_run_waits_for_killed_agents_to_undo_their_faults(
+    namespace: Cluster, running_etcd: str, tmp_path: Path
+) -> None:
+    with during_faults(tmp_path, running_etcd) as (run, agents):
+        assert firewall_rules(namespace, "etcd-0")
+        kill_agents(namespace, agents)
+        assert run.wait(WAIT_S) == 2
+    assert_recovered(namespace)
+    assert "kubectl delete pod" not in (tmp_path / "output").read_text()
+
+
+def test_killed_agents_undo_their_faults_without_the_controller(
+    namespace: Cluster, running_etcd: str, tmp_path: Path
+) -> None:
+    agents = kill_during_faults(tmp_path, running_etcd)
+    assert firewall_rules(namespace, "etcd-0")
+    kill_agents(namespace, agents)
+    namespace.kubectl("wait", f"ns/{agents}", "--for=delete", f"--timeout={WAIT_S}s")
+    assert_recovered(namespace)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.harness import UsageError
 from onethrone.harness.kubernetes import traits
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.kubernetes import KubernetesPlan
@@ -41,11 +42,17 @@ def names(schedule: Schedule) -> list[str]:
     return list(dict.fromkeys(fault.scenario.partition(".")[0] for fault in schedule.faults if fault.scenario))
 
 
-def pod(volume: str = "emptyDir", **container: Any) -> dict[str, Any]:
+def pod(
+    volume: str = "persistentVolumeClaim",
+    owner: dict[str, Any] | None = None,
+    restart: str = "Always",
+    **container: Any,
+) -> dict[str, Any]:
     containers = [{"name": "db", "volumeMounts": [{"name": "data"}], **container}]
+    owners = [{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "controller": True, **(owner or {})}]
     return {
-        "metadata": {"namespace": "mine", "name": "db-0", "uid": "1"},
-        "spec": {"containers": containers, "volumes": [{"name": "data", volume: {}}]},
+        "metadata": {"namespace": "mine", "name": "db-0", "uid": "1", "ownerReferences": owners},
+        "spec": {"containers": containers, "volumes": [{"name": "data", volume: {}}], "restartPolicy": restart},
     }
 
 
@@ -108,15 +115,45 @@ def test_what_attached_servers_refuse_has_a_reason_for_pods() -> None:
 )
 def test_the_liveness_probe_is_read_from_the_pod_spec(probe: Any, liveness_s: float, notes: int) -> None:
     members = [pod(livenessProbe=probe)]
-    assert traits.traits_of(KubernetesPlan(), members).liveness_s == liveness_s
-    assert len(traits.notes(KubernetesPlan(), members)) == notes
+    assert traits.traits_of(KubernetesPlan(), members, members).liveness_s == liveness_s
+    assert len(traits.notes(KubernetesPlan(), members, members)) == notes
 
 
-def test_data_is_kept_only_if_every_server_mounts_a_claim() -> None:
-    plan, persistent = KubernetesPlan(namespace="mine"), pod("persistentVolumeClaim")
-    assert traits.traits_of(plan, [persistent]).keeps_data
-    assert not traits.traits_of(plan, [persistent, pod()]).keeps_data
-    assert not traits.traits_of(plan, [pod("persistentVolumeClaim", volumeMounts=[])]).keeps_data
+@pytest.mark.parametrize(
+    ("member", "spared", "reason"),
+    [
+        (pod(), set(), ""),
+        (pod("emptyDir"), {DELETE_POD}, "has no PersistentVolumeClaim"),
+        (pod(volumeMounts=[]), {DELETE_POD}, "has no PersistentVolumeClaim"),
+        (pod(owner={"controller": False}), {DELETE_POD}, "has no controller"),
+        (pod(owner={"apiVersion": "batch/v1", "kind": "Job"}), {DELETE_POD}, "belongs to Job/db"),
+        (pod(owner={"apiVersion": "example.org/v1"}), {DELETE_POD}, "might not create it again"),
+        (pod(restart="Never"), {"kill"}, "has restartPolicy: Never"),
+        (pod(restartPolicy="Never"), {"kill"}, "has restartPolicy: Never"),
+    ],
+)
+def test_a_default_run_ends_only_what_will_come_back(member: dict[str, Any], spared: set[str], reason: str) -> None:
+    table, members = KubernetesPlan(namespace="mine"), [pod(), member]
+    assert reason in " ".join(traits.notes(table, members, members))
+    table = KubernetesPlan(namespace="mine", spared_faults=traits.traits_of(table, members, members).spared)
+    plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers), kubernetes=table)
+    schedule, _ = run_schedule.generate(plan.with_key("time.limit_s", 600), system_of(plan), set(BACKENDS))
+    assert {"kill", "stop", DELETE_POD} - {fault.type for fault in schedule.faults} == {"stop", *spared}
+    assert not traits.traits_of(KubernetesPlan(), members, members).spared, "a fresh namespace is ours to break"
+
+
+def test_a_coordinator_that_would_stay_down_is_not_killed() -> None:
+    members = [pod()]
+    tested = [*members, pod("emptyDir", restart="Never")]
+    assert traits.traits_of(KubernetesPlan(namespace="mine"), members, tested).spared == ("kill",)
+
+
+def test_a_default_run_does_not_provoke_a_probe_whose_kill_would_be_final() -> None:
+    plan, fragile = Plan(), pod(restart="Never", livenessProbe={"periodSeconds": 10})
+    with pytest.raises(UsageError, match="db-0 has a liveness probe and restartPolicy: Never"):
+        traits.check_default_faults(plan, [fragile])
+    traits.check_default_faults(plan.with_key("nemesis.faults", ("pause",)), [fragile])
+    traits.check_default_faults(plan, [pod(restart="Never"), pod(livenessProbe={"periodSeconds": 10})])
 
 
 @pytest.mark.parametrize(

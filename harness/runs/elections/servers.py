@@ -109,7 +109,7 @@ class ServerRules:
             supporting = SUPPORTING + AGAINST_CLIENTS if plan.applications else SUPPORTING
         elif pods and not plan.nemesis.faults:
             wanted, supporting = pods.default_fault_types, SUPPORTING + AGAINST_CLIENTS
-            if pods.keeps_data:  # so scenarios may delete the leader's pod, even in the user's own namespace
+            if DELETE_POD not in pods.spared:  # so scenarios may delete the leader's pod, even in the user's namespace
                 supporting += (DELETE_POD,)
         return generated_schedule.context(
             run, self._profile.timing, [fault_type for fault_type in possible if fault_type in wanted]

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from onethrone.checker.schema import RunOp
+from onethrone.harness import HostError
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.kubernetes import pods, start_rules
@@ -142,6 +143,13 @@ class PodDeployment(AttachedDeployment):
         """Stops watching Kubernetes, and then cleans up as usual."""
         self._watchers.close()
         super()._remove()
+
+    def _run_heal_command(self, host: str) -> dict[str, Any]:
+        """Heals from our privileged pod, because no login works once that pod has been killed. Raises HostError."""
+        if problem := self._pods.heal(host):
+            raise HostError(host, problem)
+        self._monitor.announce(f"{host}: lost contact with the fault injector, but all of its faults were undone")
+        return {}
 
     def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
         """Handles log lines as usual, and records each change that the cluster makes to its own voters."""

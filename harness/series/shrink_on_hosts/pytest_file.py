@@ -220,7 +220,7 @@ def _write(
         table = kubernetes_copies.with_copies(plan.kubernetes, folder)
         if table != plan.kubernetes:
             preparation += _WARN_OF_MANIFEST_COPY
-        table = msgspec.structs.replace(table, context="", allowed_context="", allow_writes=False)
+        table = msgspec.structs.replace(table.without_cluster(), allow_writes=False)
         rest["kubernetes"] = msgspec.to_builtins(table)
     if rest:
         trust.write(file.with_suffix(".toml"), tomli_w.dumps(rest))

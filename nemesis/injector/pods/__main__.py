@@ -9,6 +9,7 @@
     leave HOST            disconnects a host from its old pod
     export HOST           prints a host's files as a tar archive, and deletes them
     import HOST           unpacks such an archive from standard input
+    heal                  undoes the faults that killed injectors have left in the pods
 
 These commands run in a login to a host, and refer to its server's container:
 
@@ -30,6 +31,7 @@ from onethrone.nemesis.injector.pods import containers, holds, host_folders, log
 from onethrone.nemesis.injector.pods.host_folders import HostPod
 
 AWAIT_S = 5.0
+HEAL_S = 30.0
 TAR_S = 120.0
 
 
@@ -79,6 +81,20 @@ def _import(host: str) -> None:
     subprocess.run(["tar", "--extract"], cwd=host_folders.files_of(host), timeout=TAR_S, check=True)
 
 
+def _heal() -> None:
+    """Undoes the faults in the state files that injectors have left. Raises Refused if some are still active."""
+    stuck: list[str] = []
+    for pod, folder in host_folders.unhealed():
+        # Logins went through mounts of the old container, so the pod's network has to be found again.
+        if sandbox := containers.sandbox_of(pod.pod_id):  # otherwise the faults have vanished with the pod
+            network = "--net=/proc/%d/ns/net" % sandbox.process.pid
+            command = ["nsenter", network, sys.executable, "-S", "-m", "onethrone.nemesis.injector", "heal"]
+            outcome = json.loads(subprocess.check_output([*command, "--dir", str(folder)], timeout=HEAL_S)) or {}
+            stuck += ["%s: %s" % (pod.pod_id, problem) for problem in outcome.get("stuck", ())]
+    if stuck:
+        raise Refused("; ".join(stuck))
+
+
 def _pid() -> None:
     """Prints the ID of the container's first process, or nothing if the container is not running."""
     pod = HostPod.current()
@@ -108,6 +124,7 @@ COMMANDS: dict[str, Callable[..., None]] = {
     "leave": host_folders.leave,
     "export": _export,
     "import": _import,
+    "heal": _heal,
     "pid": _pid,
     "recent-log": _recent_log,
     "follow-log": _follow_log,

@@ -13,6 +13,7 @@ import json
 import os
 import shutil
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,6 +24,7 @@ from onethrone.nemesis.injector.pods import FOLDER, containers, holds
 OWN_FOLDERS = ("run", "tmp", "var/tmp", "var/lib/onethrone")
 OWN_FILES = ("etc/hosts", "etc/resolv.conf")
 CURRENT_POD = "run/onethrone-pod.json"
+STATE_FILES = "var/lib/onethrone/*/injector/state.json"
 NAMESPACES = ("net", "uts")
 EXIT_S = 10.0
 
@@ -106,8 +108,17 @@ def leave(host: str) -> None:
         for process in processes:
             linux.kill_one(process)
     # The faults have vanished with the pod, so the next injector must not try to undo them.
-    for state in files.glob("var/lib/onethrone/*/injector/state.json"):
+    for state in files.glob(STATE_FILES):
         state.unlink(missing_ok=True)
+
+
+def unhealed() -> Iterator[tuple[HostPod, Path]]:
+    """Yields the pod and the folder of each injector on this node that has not undone all of its faults."""
+    for files in Path(FOLDER).glob("hosts/*/files"):
+        if (files / CURRENT_POD).exists():  # a placeholder has no pod
+            pod = HostPod(*json.loads((files / CURRENT_POD).read_bytes()))
+            for state in files.glob(STATE_FILES):
+                yield pod, state.parent
 
 
 def remove(host: str) -> None:

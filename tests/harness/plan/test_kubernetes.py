@@ -34,13 +34,22 @@ PASSWORD = "tigerlily"
 
 @pytest.fixture(autouse=True)
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A plan with two manifests. Nothing is on the PATH, so contacting a cluster would be an error."""
+    """A plan with two manifests. The only program on the PATH is a `kubectl` that knows nothing but its UID."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
+    point_kubectl_at("first-uid")
     Path("project").mkdir()
     Path("project/set.yaml").write_text("kind: StatefulSet\n")
     Path("project/more.yaml").write_text("kind: Service\n")
     write_plan()
+
+
+def point_kubectl_at(cluster_uid: str) -> None:
+    """Makes every context lead to the cluster with this UID. `kubectl` logs its arguments in the file `requests`."""
+    Path("requests").write_text("")
+    answer = f'case "$*" in *" get namespace kube-system "*) echo {cluster_uid};; *) exit 1;; esac'
+    Path("kubectl").write_text(f'#!/bin/sh\necho "$*" >> {Path.cwd()}/requests\n{answer}\n')
+    Path("kubectl").chmod(0o755)
 
 
 def write_plan(old: str = "", new: str = "") -> None:
@@ -75,6 +84,7 @@ def test_other_plans_have_no_kubernetes_table() -> None:
         (MANIFESTS, "", "set either what to install"),
         (MANIFESTS, 'chart = "--post-renderer=x"', "must not start with '-'"),
         ("members", 'values = ["set.yaml"]\nmembers', "only works with `chart`"),
+        ("members", 'pull_secret = "login"\nmembers', "the namespace and name of a Secret"),
         ("more.yaml", "gone.yaml", "no file or folder .*project/gone.yaml"),
         ("hosts", 'attach.unit = "etcd"\nhosts', "remove this table"),
         ("hosts", 'hosts.make = "lab:3"\nhosts', "the pods are the hosts"),
@@ -99,14 +109,31 @@ def test_mistakes_are_explained(old: str, new: str, error: str) -> None:
     ],
 )
 def test_commands_refuse_before_contacting_the_cluster(command: str, error: str) -> None:
-    write_plan(MANIFESTS, 'namespace = "shop"\nallowed_context = "other"')
+    write_plan(MANIFESTS, 'namespace = "shop"\nallowed_context = "mine"')  # a name alone allows nothing
     assert error in onethrone(*command.split(), "project/k8s.toml").expect(254).stderr
+    assert not Path("requests").read_text()
+
+
+@pytest.mark.parametrize("command", ["run --plan", "run --dry-run --plan", "campaign", "campaign --dry-run"])
+def test_consent_does_not_extend_to_another_cluster_with_the_same_context_name(command: str) -> None:
+    write_plan(MANIFESTS, 'namespace = "shop"\nallowed_cluster = "second-uid"')
+    assert "leads to a different cluster" in onethrone(*command.split(), "project/k8s.toml").expect(254).stderr
+    assert len(Path("requests").read_text().splitlines()) == 1
+
+
+def test_a_saved_run_needs_new_consent_for_another_cluster() -> None:
+    plan = saved_run() / "plan.toml"
+    point_kubectl_at("second-uid")
+    with pytest.raises(UsageError, match="is second-uid, not first-uid"):
+        load(plan)
+    assert load(plan, allow_context="mine").kubernetes.allowed_cluster == "second-uid"
 
 
 @pytest.mark.parametrize("source", ['namespace = "shop"', 'command = "exit 1"'])
 def test_a_dry_run_without_consent_does_not_contact_the_cluster(source: str) -> None:
     Path("k8s.toml").write_text(f'system = "etcd"\n[kubernetes]\ncontext = "mine"\nmembers = "a=b"\n{source}')
     assert "assumes three members" in onethrone("run", "--plan", "k8s.toml", "--dry-run").expect(0).stderr
+    assert not Path("requests").read_text()
 
 
 @pytest.mark.parametrize(("options", "length"), [((), "faults in about 3 min"), (("--time-limit=600",), "in 600 s")])
@@ -163,6 +190,7 @@ def test_the_receiver_of_a_pack_supplies_the_file_with_the_secret() -> None:
         pack.extractall("received")
     (plan,) = Path("received").rglob("plan.toml")
     assert "context" not in plan.read_text()
+    assert "first-uid" not in plan.read_text()
     with pytest.raises(UsageError, match=r"--upload PATH/TO/more\.yaml"):
         load(plan, trust=True, allow_context="theirs")
     table = load(plan, trust=True, allow_context="theirs", upload=["project/more.yaml"]).kubernetes
