@@ -95,6 +95,8 @@ class _Options:
 
     path: Path | None
     systems: tuple[str, ...]
+    has_candidate: bool
+    """Whether `systems` is the temporary system file of --candidate."""
     length_s: float | None
     hosts: tuple[str, ...]
     jobs: int | None
@@ -230,9 +232,12 @@ def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
       # Continue after Ctrl-C, a crash or a reboot
       onethrone campaign --resume
     """
+    has_candidate = "candidate" in options
     if candidate_options.keywords_in(options):
-        systems = (str(with_system(options | {"system": ",".join(systems)})["system"]),)
-    given = _Options(systems=systems, run_options=options, **values)
+        # This also removes the options that went into the system file, or --pypi would be taken for an application's.
+        options = with_system(options | {"system": ",".join(systems)})
+        systems = (str(options.pop("system")),)
+    given = _Options(systems=systems, has_candidate=has_candidate, run_options=options, **values)
     _check_options(given)
     _check_hosts(given)
     if given.init:
@@ -689,7 +694,7 @@ def _init(options: _Options) -> int:
     path = options.path or DEFAULT
     text = TEMPLATE.format(path=path)
     if options.systems:
-        if "candidate" in options.run_options:
+        if options.has_candidate:
             options = dataclasses.replace(options, systems=(_copy_next_to_plan(options.systems[0], path),))
         document = _document(options)
         plan = plans.from_document(document, limit_is_option="time_limit_s" in options.run_options)
