@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain
+from itertools import chain, product
 from pathlib import Path
 from typing import Any, cast
 
@@ -25,7 +25,7 @@ from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.levels import NO_POLICY
 from onethrone.checker.plural import join_with_and
-from onethrone.harness import HarnessError, UsageError
+from onethrone.harness import HarnessError, Option, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.controller import Controller
@@ -47,6 +47,7 @@ from onethrone.harness.cli.options import (
     VERBOSE,
     Duration,
     WholeNumber,
+    check_allow_context,
     dask_workers,
     flag,
     flags,
@@ -82,6 +83,8 @@ from onethrone.nemesis.generator import MIN_DURATION_S
 
 DEFAULT = Path("campaign.toml")
 _LIMIT_OPTIONS = ("failover_deadline_s", "max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
+_TARGET_OPTIONS = ("application", "settings", *_LIMIT_OPTIONS)
+"""The options that describe the targets of --system."""
 _NAME_YOUR_SYSTEM = (
     "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to write a plan that you "
     "can edit.\n"
@@ -260,14 +263,8 @@ def _check_options(options: _Options) -> None:
             "--init cannot be combined with --max-down or --never",
             remedy="Write the plan first, then set max_down and never under [hosts].",
         )
-    has_applications = "application" in options.run_options
-    if options.resume and has_applications:
+    if options.resume and "application" in options.run_options:
         raise UsageError("--resume cannot change a campaign's applications", remedy="Remove --application.")
-    if has_applications and not options.systems:
-        raise UsageError(
-            "--application needs --system",
-            remedy='In a plan, add applications = [{ file = "shop.toml" }] to a [[targets]] table instead.',
-        )
     if options.resume and (options.systems or options.changes or shaping):
         raise UsageError(
             "--resume cannot change a campaign's systems, hosts or seeds",
@@ -280,13 +277,29 @@ def _check_options(options: _Options) -> None:
             remedy="Pass these options to `onethrone check FOLDER` afterward, or start a new campaign.",
         )
     warning_policy.overridden(NO_POLICY, options.run_options)  # report a mistake before anything boots
+    of_targets = [keyword for keyword in options.run_options if keyword in _TARGET_OPTIONS]
+    if of_targets and not (options.systems or options.init or options.resume) and (options.path or DEFAULT.exists()):
+        raise _belongs_in_plan(of_targets[0], options.path or DEFAULT)
     shapes_template = options.init and (options.plan_keys() or has_policy)
-    if not options.systems and (options.changes or options.target_limits or shapes_template):
+    if not options.systems and (of_targets or shapes_template):
         raise UsageError("these options need --system", remedy=_NAME_YOUR_SYSTEM)
     if options.systems and options.path and not options.init:
         raise UsageError(
             f"the plan {options.path} already names its systems", remedy="Pass either a plan or --system, not both."
         )
+
+
+def _belongs_in_plan(keyword: str, plan: Path) -> UsageError:
+    """Returns the error for using one of `_TARGET_OPTIONS` with a plan file, which may have several targets."""
+    examples = {
+        "application": 'applications = [{ file = "shop.toml" }]',
+        "settings": "system = { NAME = { KEY = VALUE } }",
+    }
+    line = examples.get(keyword) or f"{OPTIONS[keyword].flag.key} = N"
+    return UsageError(
+        f"{Option(keyword)} cannot change a campaign's plan",
+        remedy=f"Write `{line}` in {plan} instead: in a [[targets]] table, or at the top if the plan has none.",
+    )
 
 
 def _check_hosts(options: _Options) -> None:
@@ -304,8 +317,8 @@ def _start(options: _Options) -> int:
     """Plans and runs a new campaign, or only prints its forecast with --dry-run. Returns the exit code."""
     with _ending_in_time(options.length_s, options.started_at):  # this may boot a Compose file
         plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
-    if "allow_context" in options.run_options and not plan.kubernetes.enabled:
-        raise UsageError("--allow-context needs a plan with a [kubernetes] table", remedy="See docs/kubernetes.md.")
+    check_allow_context(options.run_options, plan.kubernetes.enabled)
+    _check_ensembles(plan, options)
     plan = warning_policy.with_options(plan, options.run_options)
     plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
     time_limits.refuse_if_too_short(plan)
@@ -331,6 +344,23 @@ def _start(options: _Options) -> int:
         plan, failed_boots = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options, failed_boots)
+
+
+def _check_ensembles(plan: plans.CampaignPlan, options: _Options) -> None:
+    """Raises UsageError if the types of the plan's hosts do not suit its targets or --ssh-config. Contacts no host."""
+    from onethrone.harness.runs.cluster import spec_with_services  # loads paramiko, which is slow
+
+    ensembles = plan.hosts.ensembles
+    if "ssh_config" in options.run_options and all(plans.spec_of(plan, each).provisioned for each in ensembles):
+        raise UsageError(
+            "hosts that Onethrone creates have their own OpenSSH config",
+            where=Option("ssh_config"),
+            remedy="Remove this option, or name your own hosts with --hosts.",
+        )
+    for ensemble, target in product(dict.fromkeys(ensembles), plan.targets):
+        if sizes := plans.sizes_on(plan, target, ensemble):
+            hosts, fault_set = plans.hosts_of(plan, ensemble, min(sizes)), plans.fault_sets_of(plan, target)[0]
+            spec_with_services(plans.run_plan(plan, hosts, target, fault_set, 0, plan.name))
 
 
 @contextlib.contextmanager

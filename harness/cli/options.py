@@ -329,6 +329,12 @@ def with_system(options: Options, *, boots: bool = True) -> Options:
     return typing.cast(Options, others | ({"system": system} if system else {}))
 
 
+def check_allow_context(options: Options, is_on_kubernetes: bool) -> None:
+    """Raises UsageError for --allow-context without a Kubernetes plan, which would test something else."""
+    if "allow_context" in options and not is_on_kubernetes:
+        raise UsageError("--allow-context needs a plan with a [kubernetes] table", remedy="See docs/kubernetes.md.")
+
+
 def prepare_system(system: str, options: Options, *, boots: bool = True) -> str:
     """Returns the system to test. A Compose file is booted once, and replaced by a temporary system file.
 

@@ -16,6 +16,7 @@ from onethrone.harness.cli.options import (
     JSON,
     QUIET,
     VERBOSE,
+    check_allow_context,
     flags,
     with_system,
 )
@@ -78,6 +79,7 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
         return _dry_run_unloaded(untrusted_plan, schedule, as_json)
     resources = click.get_current_context().with_resource(ExitStack())
     plan, notices = plan_of(options, resources, dry_run=dry_run, default_lab=False)
+    check_allow_context(options, plan.kubernetes.enabled)
     if dry_run:
         return _dry_run(plan, as_json, untrusted_plan is not None)
 

@@ -363,6 +363,9 @@ def load(
     parsed = toml_document.read(path, CampaignPlan, remedy)
     document = trust.admit(path, parsed, trusted, resumed=resumed)
     _check_needs_no_simulator(document, path)
+    if document.get("attach") and not document.get("kubernetes"):  # the Kubernetes checks have their own error
+        remedy = f"Use `onethrone run --plan {path}`, with a long --time-limit."
+        raise UsageError("a campaign cannot attach to running servers", where=f"{path}: [attach]", remedy=remedy)
     document = _without_old_keys(document)
     if document.get("kubernetes"):
         document = campaign_document(document, path, with_pods)
@@ -843,8 +846,11 @@ def _host_problems(plan: CampaignPlan) -> list[Problem]:
             seen += spec.names
         if not any(runs_on(plan, target, ensemble) for target in plan.targets):
             problems.append(Problem("hosts", "ensembles", f"{ensemble!r} does not have enough hosts for any target"))
+    # Every lab has an n1, and protecting your own n1 must not take faults away from the labs.
     problems += [
-        Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
+        Problem("hosts", "never", f"{name} is not one of your own hosts, and a campaign can protect no others")
+        for name in plan.hosts.never
+        if name not in seen
     ]
     problems += [
         Problem("hosts", "unsupported_faults", f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")

@@ -1,0 +1,148 @@
+"""`run` and `campaign` accept the same options: each option that both have gets a dry run on each kind of target."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from pathlib import Path
+
+import click
+import pytest
+
+from onethrone.harness.cli.campaign import campaign
+from onethrone.harness.cli.run import run
+from tests.journeys.command import CommandResult, onethrone
+from tests.support.paths import ROOT
+
+FOR_ANY_TARGET = {
+    "--accept": "lost-write",
+    "--dry-run": "",
+    "--fail-on": "all",
+    "--json": "",
+    "--quiet": "",
+    "--results": "elsewhere",
+    "--seed": "3",
+    "--start-timeout": "5m",
+    "--trust": "",
+    "--verbose": "",
+    "--yes-i-own-these-hosts": "",
+}
+"""The shared options that every target must accept, with values. To save time, they get one dry run together."""
+
+SAMPLES = {
+    "--allow-context": "mine",
+    "--application": "'python3 app.py'",
+    "--candidate": "'python3 app.py'",
+    "--failover-deadline": "10s",
+    "--hosts": "lab:5",
+    "--lease-time": "2s",
+    "--max-down": "1",
+    "--max-loss-window": "5s",
+    "--max-lost-writes": "0",
+    "--max-two-primaries": "1s",
+    "--never": "n2",
+    "--probe": "true",
+    "--pypi": "six",
+    "--set": "election_ms=800",
+    "--speedup": "2",
+    "--ssh-config": "ssh_config",
+    "--store": "redis",
+    "--stores": "3",
+    "--system": "etcd",
+    "--time-limit": "5m",
+    "--upload": "data.txt",
+}
+"""The other shared options, each with a value that replaces the target's own value."""
+
+TARGETS = {
+    "built-in server": {"--system": "onethrone", "--hosts": "lab:3", "--time-limit": "30"},
+    "built-in system": {"--system": "redis-sentinel", "--hosts": "lab:3", "--speedup": "1"},
+    "system file on own hosts": {"--system": "usurper.toml", "--hosts": "n1,n2,n3", "--time-limit": "30"},
+    "lease": {"--store": "etcd", "--candidate": "'python3 app.py'", "--lease-time": "1s"},
+    "application": {"--system": "etcd", "--hosts": "lab:3", "--application": "'python3 app.py'"},
+    "Compose file": {"--system": "compose.yaml", "--hosts": "lab:3", "--time-limit": "30"},
+    "Kubernetes": {"--plan": "kubernetes.toml"},
+}
+
+ONLY_RUN = {
+    # A plan can have several targets, so a campaign would have to guess which one such an option is meant for.
+    "cannot change a campaign's plan": {
+        ("Kubernetes", option) for option in ("--application", "--failover-deadline", "--set")
+    },
+    "already names its systems": {("Kubernetes", "--system")},
+    # Every lab has a host n2. Protecting your own n2 must not take the two-way partitions away from the labs.
+    "is not one of your own hosts": {
+        (target, "--never") for target in TARGETS if target not in ("system file on own hosts", "Kubernetes")
+    },
+}
+"""The deliberate differences: the error of `campaign`, and the targets and options for which `run` has none."""
+
+FILES = {
+    "app.py": "print('ACT')",
+    "data.txt": "",
+    "ssh_config": "",
+    "kubernetes.toml": 'system = "etcd"\n[kubernetes]\nnamespace = "shop"\nmembers = "app=etcd"',
+    "attached.toml": 'system = "etcd"\nattach.unit = "etcd"\nhosts.names = ["n1", "n2", "n3"]',
+}
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The files that the options name. Nothing is on the PATH, so no cluster of yours can be contacted."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    for name, text in FILES.items():
+        Path(name).write_text(text, encoding="utf-8")
+    shutil.copy(ROOT / "tests/journeys/usurper.toml", tmp_path)
+    shutil.copy(ROOT / "examples/compose/etcd/compose.yaml", tmp_path)
+
+
+def long_names(command: click.Command) -> set[str]:
+    return {max(param.opts, key=len) for param in command.params}
+
+
+def dry_run(command: str, options: dict[str, str]) -> CommandResult:
+    line = " ".join(f"{option} {value}" for option, value in ({"--seed": "1"} | options).items())
+    if command == "campaign":  # the estimate for a short campaign takes less time
+        line = f"{line.replace('--plan ', '')} --for 20m"
+    return onethrone(command, *shlex.split(line), "--dry-run").expect(0, 254)
+
+
+def test_every_shared_option_has_a_sample() -> None:
+    assert long_names(run) & long_names(campaign) == {*FOR_ANY_TARGET, *SAMPLES}
+
+
+@pytest.mark.slow
+def test_both_commands_accept_the_same_options() -> None:
+    deliberate = {case: error for error, cases in ONLY_RUN.items() for case in cases}
+    problems, accepted = [], set()
+    for target, own in TARGETS.items():
+        for command in ("run", "campaign"):
+            dry_run(command, own | FOR_ANY_TARGET).expect(0)
+        for option, value in SAMPLES.items():
+            options = own | {option: value}
+            of_run, of_campaign = dry_run("run", options), dry_run("campaign", options)
+            if error := deliberate.get((target, option)):
+                is_right = of_run.code == 0 and of_campaign.code == 254 and error in of_campaign.stderr
+            else:
+                is_right = of_run.code == of_campaign.code
+            if not is_right:
+                problems.append(f"{option} on {target}:\n  run: {of_run.stderr}\n  campaign: {of_campaign.stderr}")
+            if of_run.code == of_campaign.code == 0:
+                accepted.add(option)
+    assert not problems, "\n".join(problems)
+    # Only a cluster can accept a context. Any other sample that is always refused would prove nothing.
+    assert set(SAMPLES) - accepted == {"--allow-context"}
+
+
+def test_a_campaign_says_that_it_cannot_attach_to_running_servers() -> None:
+    """So no option can be compared there. A dry run of `run` needs the servers, and is in `test_table.py`."""
+    assert "a campaign cannot attach" in dry_run("campaign", {"--plan": "attached.toml"}).expect(254).stderr
+
+
+def test_the_candidates_of_a_campaign_get_their_packages_and_files() -> None:
+    lease = ("--store", "redis", "--candidate", "python3 app.py")
+    onethrone("campaign", "--init", *lease, "--pypi", "python-redis-lock", "--upload", "data.txt").expect(0)
+    system_file = Path("app.toml").read_text(encoding="utf-8")
+    assert "python-redis-lock" in system_file
+    assert "data.txt" in system_file
