@@ -298,7 +298,7 @@ def _belongs_in_plan(keyword: str, plan: Path) -> UsageError:
     line = examples.get(keyword) or f"{OPTIONS[keyword].flag.key} = N"
     return UsageError(
         f"{Option(keyword)} cannot change a campaign's plan",
-        remedy=f"Write `{line}` in {plan} instead: in a [[targets]] table, or at the top if the plan has none.",
+        remedy=f"Write `{line}` in {plan} instead: in a [[targets]] table, or at the top of a Kubernetes plan.",
     )
 
 
