@@ -14,7 +14,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from onethrone.checker.application import longest_proof_ns
 from onethrone.checker.plural import plural
+from onethrone.checker.schema import RunOp
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
 from onethrone.harness.kubernetes import install
@@ -27,7 +29,6 @@ from onethrone.harness.plan.schema import (
     ensemble_of,
     events_of,
     is_default_pod_run,
-    roles_of,
     service_hosts,
     system_of,
     time_limit_s,
@@ -46,7 +47,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.services import describe_service
 from onethrone.nemesis import grudges
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, FaultSpec
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
@@ -85,10 +86,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     if isinstance(system, AttachedSystem) or not plan.is_attached:
         programs.require_files(system, ensemble.nodes)
     fault_types = plan.nemesis.faults if fixed_schedule is None else [fault.type for fault in fixed_schedule.faults]
-    # What these hosts really have shows only when a run tries.
-    asked_for = {backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends}
-    assumed = {name: "" for name, backend in BACKENDS.items() if backend.common or backend in asked_for}
-    capabilities = run_schedule.usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, assumed), system, plan)
+    capabilities = run_schedule.expected_capabilities(plan, system, fault_types)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     listed = plan if is_untrusted else plan.replace(applications=None)  # your own get a shorter description below
     unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(listed.to_toml())), Path(), is_untrusted)
@@ -102,6 +100,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
         lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
     usually_s = time_limit_s(plan, system) if is_default_pod_run(plan) else None
     lines += _describe_schedule(schedule, usually_s) if is_whole or fixed_schedule else [_sum_up(schedule, usually_s)]
+    lines += _describe_delays(plan, system, ensemble, schedule)
     if left_out or over_limits:
         lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
     is_default_mix = fixed_schedule is None and not plan.nemesis.scenarios
@@ -113,12 +112,8 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     if plan.nemesis.max_down is not None:
         limit = plural(plan.nemesis.max_down, "server")
         lines.append(f"At most {limit} may be down at a time (--max-down), so each fault waits for servers to rejoin.")
-    if fixed_schedule is None and is_whole:
-        lines += [
-            "",
-            "If the hosts do not support one of these faults, the run generates a different schedule. To run exactly",
-        ]
-        lines.append("this schedule, save it with --dry-run --json, and pass the file to --schedule.")
+    if fixed_schedule is None:
+        lines += _describe_dependence_on_hosts(is_whole)
     if not is_whole:
         lines.append("This was a dry run, so nothing was changed. Add -v for details.")
     return DryRun(schedule, "\n".join(lines))
@@ -294,7 +289,26 @@ def _extent(schedule: Schedule, usually_s: float | None) -> str:
         return f"{faults} in about {usually_s / 60:.0f} min (longer if the pods are slow to start or to fail over)"
     if schedule.limit_s:
         return f"Up to {faults} in {schedule.limit_s:g} s"
+    if schedule.waited_s:  # the waits of the original run can be most of its length
+        return f"{faults} in about {schedule.expected_s:.0f} s"
     return f"{faults} in {'at least ' if schedule.conditional else ''}{schedule.duration_s:g} s"
+
+
+def _describe_delays(plan: Plan, system: System, ensemble: Ensemble, schedule: Schedule) -> Iterator[str]:
+    """Yields lines about the schedule's waits for recovery, whose length only the real run can tell."""
+    if not schedule.conditional:
+        return
+    yield "The run can take longer, because it waits for the cluster to start and to recover."
+    if plan.applications:
+        run_op = msgspec.convert(run_schedule.run_op_value(plan, system, ensemble), RunOp)
+        yield f"An application that hangs can add about {longest_proof_ns(run_op) / 60e9:.0f} min each time."
+
+
+def _describe_dependence_on_hosts(with_advice: bool) -> Iterator[str]:
+    """Yields lines that say that a generated schedule rests on a guess about the hosts."""
+    yield "If the hosts do not support one of these faults, the run generates a different schedule."
+    if with_advice:
+        yield "To run exactly this schedule, save it with --dry-run --json, and pass the file to --schedule."
 
 
 def _sum_up(schedule: Schedule, usually_s: float | None) -> str:
@@ -310,6 +324,8 @@ def _describe_schedule(schedule: Schedule, usually_s: float | None = None) -> It
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<{id_width}} {describe_fault(schedule, fault)}"
     yield ""
+    if scenarios := dict.fromkeys(fault.scenario.partition(".")[0] for fault in schedule.faults if fault.scenario):
+        yield from (f"Scenarios: {', '.join(scenarios)}.", "")
     yield from _describe_conditions(schedule)
     for fault_type in dict.fromkeys(fault.type for fault in schedule.faults):
         yield f"{fault_type}: {FAULT_TYPES[fault_type].doc}"

@@ -21,13 +21,10 @@ from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.campaign.planning.run_count import count_runs
 from onethrone.harness.campaign.planning.time_limits import RunLength
 from onethrone.harness.formats import durations
-from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import registry
-from onethrone.nemesis.fault_types.backends import RESOLVER
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, default_fault_types
+from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -119,10 +116,9 @@ def _forecast_target(plan: CampaignPlan, target: Target, runs: int, run_s: float
 
 def _uncommon_fault_types(run: Plan, fault_types: set[str]) -> list[str]:
     """Returns those of `fault_types` that typical hosts could not inject in this run."""
-    system, usual_host = system_of(run), {name: "" for name, backend in BACKENDS.items() if backend.common}
-    if is_lab(host_spec(run.hosts)):
-        usual_host[RESOLVER.name] = ""
-    capabilities = run_schedule.usable_capabilities(dict.fromkeys(host_names(run), usual_host), system, run)
+    system = system_of(run)
+    expected = run_schedule.expected_capabilities(run, system)
+    capabilities = {host: expected[host] for host in host_names(run)}
     return [
         fault_type
         for fault_type in run_schedule.impossible_fault_types(system, capabilities)

@@ -52,6 +52,11 @@ def is_lab(spec: HostSpec) -> bool:
     return spec.scheme == "lab"
 
 
+def can_lose_power(spec: HostSpec) -> bool:
+    """Returns True for Onethrone's own virtual machines, the only hosts that it creates and can really power off."""
+    return spec.scheme == "vms"
+
+
 @cache
 def provisioner(scheme: str) -> Provisioner:
     """Returns the cached provisioner for a host type. Raises UsageError if it is unknown or cannot be loaded."""

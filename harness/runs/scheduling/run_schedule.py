@@ -22,6 +22,7 @@ from onethrone.checker.summary import Untestable
 from onethrone.checker.watch import CONVERGED
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
+from onethrone.harness.hosts.provision.registry import can_lose_power, is_lab
 from onethrone.harness.plan import (
     custom,
     generated_schedule,
@@ -38,7 +39,7 @@ from onethrone.harness.plan.checks import (
     why_fixed_members,
     why_no_membership,
 )
-from onethrone.harness.plan.hosts import spares_of
+from onethrone.harness.plan.hosts import host_spec, spares_of
 from onethrone.harness.plan.schema import (
     Plan,
     ensemble_of,
@@ -67,6 +68,7 @@ from onethrone.nemesis.fault_types.backends import (
     DATA_DIR,
     MEMBERS,
     POD,
+    POWER,
     RELEASES,
     RESOLVER,
     STEP_DOWN,
@@ -353,6 +355,22 @@ def impossible_fault_types(system: System, capabilities: Capabilities) -> dict[s
 def perfect_capabilities(hosts: Iterable[str], system: System) -> dict[str, dict[str, str]]:
     """Returns the capabilities that this system could use on hosts that support every fault back end."""
     return usable_capabilities({host: dict.fromkeys(BACKENDS, "") for host in hosts}, system)
+
+
+def expected_capabilities(plan: Plan, system: System, fault_types: Iterable[str] = ()) -> dict[str, dict[str, str]]:
+    """Returns the capabilities that a run of this plan will probably find, without creating or contacting a host.
+
+    The hosts are assumed to have what is usual for their type, and whatever the user's `fault_types` need.
+    """
+    spec = host_spec(plan.hosts)
+    backends = {backend for backend in BACKENDS.values() if backend.common}
+    backends.update(backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends)
+    if is_lab(spec):
+        backends.add(RESOLVER)
+    if can_lose_power(spec) or plan.hosts.power_command:
+        backends.add(POWER)
+    of_host = {backend.name: "" for backend in backends}
+    return usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, of_host), system, plan)
 
 
 def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:

@@ -2,18 +2,62 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
+from typing import NoReturn
 
 import pytest
 from msgspec.structs import replace
 
-from onethrone.harness import UsageError
+from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.runs import programs
 from onethrone.harness.runs.dry_run import dry_run
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
+from tests.journeys.command import onethrone
+
+APPLICATION = "--system redis-sentinel --hosts lab:3 --application 'sleep 1000'"
+
+
+@pytest.mark.lab
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [APPLICATION, "--system zookeeper --hosts lab:3 --spares 1", "--store zookeeper --candidate 'sleep 1000'"],
+    ids=["application", "spares", "lease"],
+)
+def test_a_dry_run_has_the_schedule_of_the_real_run(
+    options: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def end_the_run(*_: object, **__: object) -> NoReturn:
+        raise HarnessError("the schedule is saved")
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(programs, "installed", end_the_run)  # the next step after the hosts have decided the schedule
+    command = ("run", *shlex.split(options), "--seed", "1")
+    assert "the schedule is saved" in onethrone(*command).stderr
+    (real,) = tmp_path.glob("results/*/2*/schedule.json")
+    assert onethrone(*command, "--dry-run", "--json").expect(0).stdout.strip() == real.read_text().strip()
+
+
+def test_a_dry_run_names_its_scenarios_and_what_may_prolong_the_run() -> None:
+    text = onethrone("run", *shlex.split(APPLICATION), "--dry-run", "-v").expect(0).stdout
+    assert "changed-address" in text
+    assert "An application that hangs can add about 3 min each time" in text
+
+
+def test_a_power_command_takes_power_cuts_out_of_the_default_faults() -> None:
+    """A real run leaves them out, because such hosts take minutes to boot."""
+
+    def has_power_cuts(hosts: HostsPlan) -> bool:
+        return any(fault.type == "power-cut" for fault in dry_run(Plan(system="etcd", hosts=hosts)).schedule.faults)
+
+    assert has_power_cuts(HostsPlan(make="containers:3"))
+    assert not has_power_cuts(HostsPlan(make="vms:3"))
+    assert not has_power_cuts(HostsPlan(names=("n1", "n2", "n3"), power_command="ipmi"))
 
 
 @pytest.mark.slow
@@ -63,4 +107,5 @@ def test_held_faults_are_named_and_recorded_times_replace_them_only_on_request(t
         dry_run(by_times)
     replace(held, waited_s={"f1.stop": 2.0}).save(file)
     assert "kill (leader) until the cluster converges (at least 0.5 s)" in dry_run(by_conditions).text
+    assert "1 fault in about 6 s" in dry_run(by_conditions).text
     assert "kill (leader) for 2.5 s" in dry_run(by_times).text
