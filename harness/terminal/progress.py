@@ -11,7 +11,8 @@ Each line starts with the elapsed time, which never goes back, and is also writt
 the latest update is shown below the lines, next to a progress bar. In a pipe or a file there are no escape sequences,
 and an update is occasionally printed as a plain line. Work that ends within seconds shows nothing.
 
-An estimate with "about" comes from the pace so far, or from the usual duration. "At most" refers to a deadline.
+An estimate with "about" comes from the pace so far, or from the usual duration. "At most" is only for a deadline
+that ends the work. A run's time limit is no such deadline, because the run still waits for the cluster to recover.
 """
 
 from __future__ import annotations
@@ -82,12 +83,14 @@ class Work:
         text: What is being done.
         share: How much of it is done, from 0 to 1, if that can be measured.  The estimate then follows its pace.
         total: Its size, in the units of `count`, such as bytes.
+        delay: What it is waiting for, if that may take any time. This is shown instead of the time left.
     """
 
     def __init__(self, text: str, usually_s: float | None = None, at_most_s: float | None = None) -> None:
         self.text = text
         self.share: float | None = None
         self.total = 1
+        self.delay: str | None = None
         self._started = time.monotonic()
         self._expected_end = None if usually_s is None else self._started + usually_s
         self._deadline = None if at_most_s is None else self._started + at_most_s
@@ -113,9 +116,9 @@ class Work:
         self._deadline = time.monotonic() + left_s
 
     def extend(self, extra_s: float) -> None:
-        """Moves the deadline, if there is one, this many seconds later."""
-        if self._deadline is not None:
-            self._deadline += extra_s
+        """Moves the expected end, if there is one, this many seconds later."""
+        if self._expected_end is not None:
+            self._expected_end += extra_s
 
     @property
     def elapsed_s(self) -> float:
@@ -124,7 +127,9 @@ class Work:
 
     @property
     def left(self) -> str:
-        """The estimated time left in words, such as "about 2 min left"."""
+        """The estimated time left in words, such as "about 2 min left", or else the `delay`."""
+        if self.delay:
+            return self.delay
         now = time.monotonic()
         about_s, at_most_s = (None if end is None else end - now for end in (self._expected_end, self._deadline))
         if self.share and self.share >= 0.01:  # before that, the pace says nothing
@@ -293,9 +298,14 @@ class Progress:
             self._works[-1].expect(left_s)
 
     def extend(self, extra_s: float) -> None:
-        """Postpones the deadline that the innermost `working` block shows. Does nothing outside such a block."""
+        """Adds to the estimate that the innermost `working` block shows. Does nothing outside such a block."""
         if self._works:
             self._works[-1].extend(extra_s)
+
+    def show_delay(self, text: str | None) -> None:
+        """Shows `text` instead of the time left of the innermost `working` block, until this is called with None."""
+        if self._works:
+            self._works[-1].delay = text
 
     def _tick(self, outermost: Work, done: threading.Event) -> None:
         """Runs in a background thread, and keeps showing the innermost long-running work until `done` is set."""

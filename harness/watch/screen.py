@@ -1,7 +1,7 @@
 """The live view of a run in a terminal: a few lines at the bottom, below the lines that are logged.
 
     ─────────────────────────────────────────────────────────────────────────
-    00:23  fault phase · 37 s left                                onethrone · seed 7
+    00:23  fault phase · about 35 s left                          onethrone · seed 7
     n1  FOLLOWING  broadcast        epoch 3  n5  f7 pause
     n2  down                                     f8 kill
     n5  LEADING    broadcast        epoch 3
@@ -127,8 +127,7 @@ class Screen:
         status = self._watcher.status
         if status.duration_s is None and status.servers:
             try:
-                status.duration_s = load(self._schedule).expected_s
-                status.spare_s = status.duration_s - status.duration_s / self._slack
+                status.duration_s = load(self._schedule).expected_s / self._slack
             except ScheduleError:
                 status.duration_s = 0.0
         return grown
@@ -241,10 +240,8 @@ def _heading_line(status: RunStatus, now: int, columns: int) -> list[Part]:
     if len(phase) > columns - 45:
         phase = phase.split(":")[0]
     heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}"
-    if remaining_s is not None and status.spare_s:
-        heading += f" · {time_left(remaining_s - status.spare_s, remaining_s)}"
-    elif remaining_s is not None:
-        heading += f" · {remaining_s:.0f} s left"
+    if remaining_s is not None:
+        heading += f" · {time_left(remaining_s)}"
     run_label = f"{status.system or status.name}"
     if status.bug:
         run_label += f" · bug {status.bug}"

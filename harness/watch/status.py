@@ -120,10 +120,8 @@ class RunStatus:
         self._overlapped: dict[str, int] = {}
         """By candidate: the start of its latest leadership that counts among the overlaps."""
         self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
-        self.spare_s = 0.0
-        """The part of `duration_s` that the schedule usually does not need."""
         self.duration_s: float | None = None
-        """The length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
+        """The expected length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
 
     @property
     def now(self) -> int:

@@ -148,12 +148,8 @@ def _show_time_left(context: RunContext, schedule: Schedule) -> contextlib.Abstr
     progress = context.progress
     if progress.terminal is not None:
         return contextlib.nullcontext()
-    if is_default_pod_run(context.plan):
-        usually_s = time_limit_s(context.plan, context.system)
-        return progress.working("running the schedule", usually_s=usually_s, at_most_s=schedule.limit_s)
-    if schedule.limit_s > schedule.duration_s:  # If the cluster recovers quickly, the faults run out before the limit.
-        return progress.working("running the schedule", at_most_s=schedule.limit_s)
-    return progress.working("running the schedule", usually_s=schedule.expected_s)
+    usually_s = time_limit_s(context.plan, context.system) if is_default_pod_run(context.plan) else schedule.expected_s
+    return progress.working("running the schedule", usually_s=usually_s)
 
 
 def _save_actual_times(context: RunContext, recorded: Schedule) -> None:

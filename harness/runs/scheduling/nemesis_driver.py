@@ -94,12 +94,16 @@ KUBELET_NOTICE_S = 5.0
 """How long the run waits for the kubelet before it tells the user."""
 APPLICATION_NOTICE_S = 10.0
 """Seconds of waiting only for an application after which the user is told why nothing is happening."""
+CLUSTER_NOTICE_S = 30.0
+"""The same for a wait for the cluster. A cluster with long timeouts gets `LONG_WAIT` times its `detect_s`."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
 EVENT_POLL_S = 0.005
 """The shorter polling interval for events that the next step must follow closely, in seconds."""
 AT_ONCE_S, ANSWER_WAIT_S = 0.02, 0.5
 """Steps of a scenario that are this close are sent together.  The next one waits this long for their answers."""
+
+_AWAITING_CLUSTER = "waiting for the cluster to recover"
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, InjectorAnswer]]
 """Sends each host its request concurrently, and returns the answers. The timeout (s) is scaled for slow hosts."""
@@ -214,6 +218,7 @@ class NemesisDriver:
         # After a slow boot, it is better to leave out whole rounds than to stop in the middle of one.
         cursor.shorten(max(0.0, started + self._schedule.limit_s - self._end_by))
         while (entry := cursor.next) is not None:
+            self._progress.show_delay(None)
             lost_s = self._await_entry(entry, started + entry.at_s)
             started += lost_s
             cursor.shorten(lost_s)
@@ -366,8 +371,10 @@ class NemesisDriver:
         if self._watch is None or is_stopping() or not self._watch.is_late():
             return 0.0
         started = time.monotonic()
+        self._progress.show_delay(_AWAITING_CLUSTER)
         while self._watch.is_late() and not (self._finished.is_set() or is_stopping() or self._ends_within(POLL_S)):
             pass
+        self._progress.show_delay(None)
         held_s = time.monotonic() - started
         self._progress.log(
             f"the cluster missed a deadline with shortened timeouts, so the schedule paused for {held_s:.1f} s"
@@ -416,13 +423,14 @@ class NemesisDriver:
         return waited_s, exempt_s
 
     def _await_outcome(self, entry: TimelineEntry, watch: RunWatch, needs_replicas: bool) -> tuple[str, float, float]:
-        """Waits for the cluster and applications to recover as `entry` requires, and announces slow applications.
+        """Waits for the cluster and applications to recover as `entry` requires, and says what takes long.
 
         Returns (outcome, seconds spent waiting only for applications, seconds spent waiting for the kubelet). The
         outcome is "" if the wait was abandoned because the run is ending.
         """
         for_applications_s = for_kubelet_s = 0.0
-        is_announced, polled = False, time.monotonic()
+        announced: set[str] = set()
+        polled = time.monotonic()
         began, long_s = polled, max(self._detect_s, LONG_WAIT_MIN_S) * LONG_WAIT
         if self._is_wait_needless(entry, 0.0):
             return "", 0.0, 0.0
@@ -433,13 +441,19 @@ class NemesisDriver:
             if self._ends_within(POLL_S) or self._is_wait_needless(entry, time.monotonic() - began):
                 return "", for_applications_s, for_kubelet_s
             previous, polled = polled, time.monotonic()
+            delay = None
             if awaits_kubelet:
                 for_kubelet_s += polled - previous
             elif awaited := watch.awaited_applications:
                 for_applications_s += polled - previous
-                if for_applications_s > APPLICATION_NOTICE_S and not is_announced:
-                    is_announced = True
-                    self._progress.announce(_describe_wait(entry, awaited))
+                if for_applications_s > APPLICATION_NOTICE_S:
+                    delay = _describe_wait(entry, awaited)
+            elif polled - began - for_kubelet_s - for_applications_s > max(long_s, CLUSTER_NOTICE_S):
+                delay = _AWAITING_CLUSTER
+            self._progress.show_delay("waiting for Kubernetes to bring a pod back" if awaits_kubelet else delay)
+            if delay and delay not in announced:
+                announced.add(delay)
+                self._progress.announce(delay)
         return outcome, for_applications_s, for_kubelet_s
 
     def _awaits_change(self, entry: TimelineEntry) -> bool:
@@ -454,7 +468,9 @@ class NemesisDriver:
         """Waits for the servers that must rejoin before the next fault. Returns the seconds waited."""
         if not (awaited := self._awaited()):
             return 0.0
-        self._progress.log(f"waiting for {join_names(sorted(awaited))} to rejoin before the next fault")
+        delay = f"waiting for {join_names(sorted(awaited))} to rejoin before the next fault"
+        self._progress.log(delay)
+        self._progress.show_delay(delay)
         started, deadline_s = time.monotonic(), self._rejoins.deadline_s
         running_at = started
         while (awaited := self._awaited()) and not (self._stop_if_due() or self._ends_within(POLL_S)):

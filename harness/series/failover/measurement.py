@@ -25,7 +25,6 @@ import msgspec
 from onethrone.checker.history import HistoryError
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
-from onethrone.harness.formats import durations
 from onethrone.harness.plan import checks, trust
 from onethrone.harness.plan.file import load as load_plan
 from onethrone.harness.plan.hosts import host_spec
@@ -231,7 +230,7 @@ class Measurement:
         """
         if self._plan.sized_faults:
             spent_s = [self._spent_s.get(measured.system, 0.0) for measured in self._plan.systems]
-            return f"at most {durations.text(round(sum(max(0.0, self._plan.budget_s - s) for s in spent_s)))} left"
+            return time_left(sum(max(0.0, self._plan.budget_s - s) for s in spent_s))
         remaining = self.result().remaining
         done = self._rounds_at_start - remaining
         round_s = (time.monotonic() - self._started) / done if done else planned_round_s

@@ -245,10 +245,11 @@ class HostSearch:
         def requests() -> Iterator[SeriesRequest]:
             for schedule in schedules:
                 self._at_once = max(self._at_once, len(self._series.running) + 1)
-                work.limit(max(0.0, self._left()[0]) + schedule.expected_s)  # the last run may begin just in time
+                work.expect(max(0.0, self._left()[0]) + schedule.expected_s)  # the last run may begin just in time
                 yield SeriesRequest(self._plan_for(schedule), schedule)
 
-        with working(f"run {len(self._runs) + 1}", at_most_s=max(0.0, self._left()[0]) + self._round_s) as work:
+        # The budget is no upper bound, because the last run may wait for a stuck cluster.
+        with working(f"run {len(self._runs) + 1}", usually_s=max(0.0, self._left()[0]) + self._round_s) as work:
             ended = self._series.advance(requests())
         if ended is None:
             return False

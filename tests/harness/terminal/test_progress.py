@@ -147,8 +147,8 @@ def test_checking_reports_how_much_of_the_history_it_has_read() -> None:
     assert shares[-1] == 1
 
 
-def test_a_deadline_can_be_postponed() -> None:
+def test_an_estimate_can_be_extended() -> None:
     display = Progress(quiet=True)
-    with display.working("running the schedule", at_most_s=600) as work:
+    with display.working("running the schedule", usually_s=600) as work:
         display.extend(120)
-        assert work.left == "at most 12 min left"
+        assert work.left == "about 12 min left"

@@ -16,8 +16,10 @@ from msgspec.structs import replace
 
 from onethrone.checker.history import Op, read
 from onethrone.harness.hosts.injector_client import InjectorAnswer
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.phases.faults import _show_time_left
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, Request, When
@@ -507,3 +509,52 @@ def test_a_slow_pod_does_not_cost_a_default_run_its_last_scenario(
     driver.run()
     record.close()
     assert len(driver.cursor.recorded().faults) == fault_count
+
+
+@pytest.mark.parametrize(
+    ("applications", "awaited"),
+    [(["api"], "waiting for api to recover"), ([], "waiting for the cluster to recover")],
+)
+def test_a_long_wait_replaces_the_time_left(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    applications: list[str],
+    awaited: str,
+) -> None:
+    shown = []
+
+    class HangsForFourMinutes:
+        awaited_applications, late_applications = applications, ()
+        skipped_s = 0.0
+
+        def outcome(self, needs_replicas: bool) -> str:
+            shown.append(work.left)
+            self.skipped_s += 60
+            return "converged" if self.skipped_s > 240 else ""
+
+        def awaited_pods(self) -> list[str]:
+            return []
+
+        def is_late(self) -> bool:
+            return False
+
+        def catch_up(self) -> None:
+            pass
+
+    watch: Any = HangsForFourMinutes()
+    clock = SimpleNamespace(**vars(time) | {"monotonic": lambda: time.monotonic() + watch.skipped_s})
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.time", clock)
+    fault = FaultSpec("f1", "pause", 0.0, 0.01, "all", after="converged")
+    schedule = replace(Schedule.fault_phase_only([fault], servers=3, end_s=0.1), limit_s=600)
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress()
+    monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
+    context: Any = SimpleNamespace(progress=progress, plan=Plan())
+    work: Any
+    with _show_time_left(context, schedule) as work:
+        NemesisDriver(schedule, lambda orders, _: yes(orders), addresses, record, monitor, progress, watch=watch).run()
+    record.close()
+    assert shown[0] == "about 10 min left", "the time limit is no upper bound"
+    assert awaited in shown[-1]
+    assert capsys.readouterr().err.count(awaited) == 1
+    assert work.left.endswith(" left")
