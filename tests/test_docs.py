@@ -1,5 +1,7 @@
 """What the pages say of the code is so: files, functions, modules, links and command lines exist as they are written.
 
+Each `run` and `campaign` line gets a dry run, and every other `onethrone` line is parsed.
+
 Covered are README.md, CONTRIBUTING.md and docs/.  CHANGELOG.md names what is gone, and is left out.  A word in
 capitals in a path or a command (`tests/bugs/NAME.json`, `onethrone shrink RUN`) is the reader's to fill in.  A guide
 (docs/writing-a-*.md) names the files that the reader is to write in its headings.
@@ -10,7 +12,9 @@ from __future__ import annotations
 import ast
 import re
 import shlex
+import sys
 from collections.abc import Iterator
+from contextlib import nullcontext
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -20,9 +24,13 @@ import pytest
 
 from onethrone import pytest_plugin
 from onethrone.harness.cli.commands import onethrone as program
+from onethrone.harness.systems import registry
 from onethrone.nemesis import schedule
 from onethrone.nemesis.faults import FaultSpec
+from tests.journeys.command import onethrone
 from tests.support import reference
+from tests.support.documented_fault import registered_fault_type
+from tests.support.readers_files import create_files
 
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("node", "nemesis", "checker", "harness", "tests", "docs", "tools")
@@ -40,7 +48,7 @@ FENCE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"`([^`\n]+)`")
 LINK = re.compile(r"\]\(([^)#\s]+)(?:#([^)\s]+))?\)")
 PLACEHOLDER = re.compile(r"(?<![A-Za-z0-9_])[A-Z]{2,}(?![A-Za-z0-9_])")
-COMMAND = re.compile(r"(?<![\w/.-])onethrone((?: +[^|&;)#`\n]+)?)")
+COMMAND = re.compile(r"(?:(?<![\w/.-])|(?<=\.venv/bin/))onethrone((?: +[^|&;)#`\n]+)?)")
 
 
 def words_in_code(page: Path) -> Iterator[str]:
@@ -187,14 +195,14 @@ def shown_commands(page: Path) -> Iterator[str]:
     """The arguments of each `onethrone ...` that a reader may type: in a fence, an indented block, or backticks."""
     text = page.read_text(encoding="utf-8")
     for fence in FENCE.findall(text):
-        for line in fence.splitlines():
-            if line.lstrip().startswith(("$ ", "onethrone ")) and "pipx inject" not in line:
+        for line in map(str.strip, re.sub(r" *\\\n *", " ", fence).splitlines()):
+            if line.startswith(("$ ", "onethrone ", ".venv/bin/onethrone ")) and "pipx inject" not in line:
                 yield from (match.group(1) for match in COMMAND.finditer(re.sub(r" #.*| {3,}.*", "", line)))
     for line in FENCE.sub("", text).splitlines():
         if line.startswith("    onethrone "):
             yield re.sub(r" {3,}.*", "", line.strip())[len("onethrone") :]
     for word in words_in_code(page):
-        if word.startswith("onethrone ") and not word.endswith("..."):
+        if word.startswith("onethrone ") and not word.endswith(" ..."):
             yield word[len("onethrone") :]
 
 
@@ -216,7 +224,7 @@ def usage_error(arguments: str) -> str:
     Options, their values and the number of arguments are checked.  Files need not exist, and a command that is only
     named (`onethrone check`) needs no arguments.
     """
-    if "COMMAND" in arguments:
+    if arguments.startswith(" COMMAND"):
         return ""
     try:
         command, words, context = command_of(shlex.split(arguments))
@@ -247,6 +255,66 @@ def check_value(param: click.Parameter, context: click.Context, value: Any) -> N
 def test_command_lines_that_a_page_shows_are_accepted(page: Path) -> None:
     problems = {command: usage_error(command) for command in shown_commands(page)}
     assert {command: problem for command, problem in problems.items() if problem} == {}
+
+
+REPLACED = {
+    r" --allow-context \S+": "",  # with a context, a dry run contacts the cluster
+    r"/var/tmp/mylab/": "",
+    r"\bNAME$": "half-quorum",
+}
+"""Patterns in a command line that cannot work as they are written, and what a dry run gets instead."""
+
+REFUSED = {
+    # The page shows this error.
+    "mongodb@4.2.15": "is older than 5.0",
+    "down_after_ms=1800000": "a default run would last",
+    # Only the reader has these files.
+    "jars=/": "found no JAR files",
+    "sent.zip": "there is no such file",
+}
+"""Parts of the command lines whose dry run has to fail, each with its error."""
+
+
+def dry_run_cases() -> Iterator[object]:
+    """Each `run` and `campaign` line of the pages, unless it only names the command."""
+    for page in PAGES:
+        for arguments in dict.fromkeys(shown_commands(page)):
+            if re.match(r" +(run|campaign) +\S", arguments):
+                downloads = re.search("nats|pysyncobj|tests/findings", arguments)
+                marks = [pytest.mark.pypi] if downloads else []
+                yield pytest.param(page, arguments, id=f"{page.name}:{arguments.strip()}", marks=marks)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("page", "arguments"), list(dry_run_cases()))
+def test_run_and_campaign_lines_pass_a_dry_run(
+    page: Path, arguments: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("API_TOKEN", "token-of-the-docs")
+    for pattern, replacement in REPLACED.items():
+        arguments = re.sub(pattern, replacement, arguments)
+    words = shlex.split(arguments.replace("$PWD", str(tmp_path)))
+    if "--init" not in words:  # it only writes a plan, and has no dry run
+        create_files(page, arguments)
+        words.append("--dry-run")
+    with registered_fault_type() if page.name == "writing-a-fault.md" else nullcontext():
+        result = onethrone(*words)
+    # Other tests have a module and system files with the same names.
+    sys.modules.pop("thing", None)
+    registry.load.cache_clear()
+    if error := next((error for part, error in REFUSED.items() if part in arguments), None):
+        assert error in result.expect(254).stderr
+    else:
+        result.expect(0)
+
+
+@every_page
+def test_no_run_or_campaign_line_is_overlooked(page: Path) -> None:
+    text = re.sub(r"^onethrone: .*", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE)  # that is output
+    written = re.findall(r"onethrone +(?:run|campaign) +(?!\.\.\.)\S", text)
+    assert len(written) == len([line for line in shown_commands(page) if re.match(r" +(run|campaign) +\S", line)])
 
 
 PYTEST_OPTIONS = {

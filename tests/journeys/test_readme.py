@@ -1,7 +1,7 @@
 """Each recipe of the README works when you type it line after line, in an empty folder.
 
 A recipe is a block of commands.  Only times, counts and seeds are changed here.  Lines that need `make` or the reader's
-own hosts are not run; `tests/test_docs.py` parses them, and all others too.
+own hosts are not run; `tests/test_docs.py` parses every line, and gives `run` and `campaign` a dry run.
 """
 
 from __future__ import annotations
