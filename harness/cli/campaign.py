@@ -64,6 +64,7 @@ from onethrone.harness.plan import (
     candidate_options,
     kubernetes_copies,
     system_option,
+    toml_document,
     trust,
     warning_policy,
 )
@@ -84,7 +85,7 @@ from onethrone.nemesis.generator import MIN_DURATION_S
 DEFAULT = Path("campaign.toml")
 _LIMIT_OPTIONS = ("failover_deadline_s", "max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
 _TARGET_OPTIONS = ("application", "settings", *_LIMIT_OPTIONS)
-"""The options that describe the targets of --system."""
+"""The options that apply to every target."""
 _NAME_YOUR_SYSTEM = (
     "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to write a plan that you "
     "can edit.\n"
@@ -128,6 +129,11 @@ class _Options:
                 table, _, key = OPTIONS[name].flag.key.partition(".")
                 tables.setdefault(table, {})[key] = value
         return tables
+
+    @property
+    def changes_targets(self) -> bool:
+        """True if one of `_TARGET_OPTIONS` was given."""
+        return any(keyword in _TARGET_OPTIONS for keyword in self.run_options)
 
     @property
     def has_limits(self) -> bool:
@@ -277,29 +283,14 @@ def _check_options(options: _Options) -> None:
             remedy="Pass these options to `onethrone check FOLDER` afterward, or start a new campaign.",
         )
     warning_policy.overridden(NO_POLICY, options.run_options)  # report a mistake before anything boots
-    of_targets = [keyword for keyword in options.run_options if keyword in _TARGET_OPTIONS]
-    if of_targets and not (options.systems or options.init or options.resume) and (options.path or DEFAULT.exists()):
-        raise _belongs_in_plan(of_targets[0], options.path or DEFAULT)
+    has_plan = not (options.init or options.resume) and (options.path or DEFAULT.exists())
     shapes_template = options.init and (options.plan_keys() or has_policy)
-    if not options.systems and (of_targets or shapes_template):
+    if not options.systems and (shapes_template or (options.changes_targets and not has_plan)):
         raise UsageError("these options need --system", remedy=_NAME_YOUR_SYSTEM)
     if options.systems and options.path and not options.init:
         raise UsageError(
             f"the plan {options.path} already names its systems", remedy="Pass either a plan or --system, not both."
         )
-
-
-def _belongs_in_plan(keyword: str, plan: Path) -> UsageError:
-    """Returns the error for using one of `_TARGET_OPTIONS` with a plan file, which may have several targets."""
-    examples = {
-        "application": 'applications = [{ file = "shop.toml" }]',
-        "settings": "system = { NAME = { KEY = VALUE } }",
-    }
-    line = examples.get(keyword) or f"{OPTIONS[keyword].flag.key} = N"
-    return UsageError(
-        f"{Option(keyword)} cannot change a campaign's plan",
-        remedy=f"Write `{line}` in {plan} instead: in a [[targets]] table, or at the top of a Kubernetes plan.",
-    )
 
 
 def _check_hosts(options: _Options) -> None:
@@ -497,7 +488,24 @@ def _new_plan(options: _Options) -> plans.CampaignPlan:
     trusted = trust.Trust("trust" in options.run_options)
     path = options.path or DEFAULT
     describe, find_pods = partial(_prepared_system, options), partial(_with_pods, options, path)
-    return plans.load(path, trusted, changes=options.plan_keys(), describe=describe, with_pods=find_pods)
+    change_target = partial(_changed_target, options) if options.changes_targets else None
+    return plans.load(
+        path, trusted, changes=options.plan_keys(), change_target=change_target, describe=describe, with_pods=find_pods
+    )
+
+
+def _changed_target(options: _Options, table: Document) -> Document:
+    """Returns a `[[targets]]` table of the user's plan with `_TARGET_OPTIONS` applied. Raises UsageError."""
+    changed = table | {name: table.get(name, {}) | keys for name, keys in options.target_limits.items()}
+    if options.changes:
+        problems: list[toml.Problem] = []
+        run = toml_document.decode({key: table[key] for key in ("system",) if key in table}, Plan, problems)
+        if not problems:  # otherwise loading the plan reports them, with their lines
+            changed["system"] = _target_table(with_settings(run, options.changes), [])["system"]
+    if "application" in options.run_options:
+        applications = application_options.applications_of(options.run_options) or ()
+        changed["applications"] = [application.original for application in applications]
+    return changed
 
 
 def _with_pods(options: _Options, path: Path, run: Plan) -> Plan:

@@ -226,6 +226,12 @@ def hosts_of_services(plan: Plan) -> dict[str, str]:
     return hosts | {host: host for host in members} | service_hosts(plan, system)
 
 
+def with_host_names_in_never(plan: Plan) -> Plan:
+    """Returns the plan with the Compose aliases and positional names in `never` replaced by host names."""
+    hosts = hosts_of_services(plan) if plan.nemesis.never else {}
+    return plan.with_key("nemesis.never", tuple(dict.fromkeys(hosts.get(name, name) for name in plan.nemesis.never)))
+
+
 def hosts_of_applications(plan: Plan) -> dict[str, str]:
     """Maps the name of each application to the host that it runs on."""
     if plan.kubernetes.enabled:

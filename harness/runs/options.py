@@ -104,7 +104,7 @@ def plan_of(
     plan = with_pods(plan, options, source.plan_file or "", dry_run=dry_run)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
     plan = _with_complete_applications(with_settings(plan, changes), options)
-    plan = _checked(_with_service_names(plan), source.plan or "", options)
+    plan = _checked(plans.with_host_names_in_never(plan), source.plan or "", options)
     if source.plan_file and plan.time.speedup != saved_speedup:
         plan = _rescale_to_speedup(saved_speedup, plan, options, resources)
     plan = _with_spares(plan, source.plan or "")
@@ -288,12 +288,6 @@ def with_pods(plan: plans.Plan, options: Options, where: Path | str, *, dry_run:
     if plan.kubernetes.is_allowed or not dry_run:  # a dry run reads the cluster only if there is consent
         consent.check_plan(plan)
     return host_names.with_hosts(with_start_timeout(plan, options), current_progress(), dry_run=dry_run)
-
-
-def _with_service_names(plan: plans.Plan) -> plans.Plan:
-    """Returns the plan with the Compose aliases and positional names in `never` replaced by host names."""
-    hosts = plans.hosts_of_services(plan) if plan.nemesis.never else {}
-    return plan.with_key("nemesis.never", tuple(dict.fromkeys(hosts.get(name, name) for name in plan.nemesis.never)))
 
 
 def overridden(plan: plans.Plan, options: Options) -> plans.Plan:

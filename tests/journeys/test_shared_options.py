@@ -5,12 +5,17 @@ from __future__ import annotations
 import shlex
 import shutil
 from pathlib import Path
+from unittest import mock
 
 import click
+import msgspec
 import pytest
 
+from onethrone.harness.campaign.planning import forecast
+from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.cli.campaign import campaign
 from onethrone.harness.cli.run import run
+from onethrone.harness.plan.schema import Plan
 from tests.journeys.command import CommandResult, onethrone
 from tests.support.paths import ROOT
 
@@ -65,15 +70,8 @@ TARGETS = {
 }
 
 ONLY_RUN = {
-    # A plan can have several targets, so a campaign would have to guess which one such an option is meant for.
-    "cannot change a campaign's plan": {
-        ("Kubernetes", option) for option in ("--application", "--failover-deadline", "--set")
-    },
+    # With a plan, `run --system` replaces the plan's one system. A campaign's plan may have several.
     "already names its systems": {("Kubernetes", "--system")},
-    # Every lab has a host n2. Protecting your own n2 must not take the two-way partitions away from the labs.
-    "is not one of your own hosts": {
-        (target, "--never") for target in TARGETS if target not in ("system file on own hosts", "Kubernetes")
-    },
 }
 """The deliberate differences: the error of `campaign`, and the targets and options for which `run` has none."""
 
@@ -146,3 +144,23 @@ def test_the_candidates_of_a_campaign_get_their_packages_and_files() -> None:
     system_file = Path("app.toml").read_text(encoding="utf-8")
     assert "python-redis-lock" in system_file
     assert "data.txt" in system_file
+
+
+def runs_of_campaign(*arguments: str) -> list[Plan]:
+    """Returns a sample run of each target, from the plan that `campaign` builds from these arguments."""
+    with mock.patch.object(forecast, "forecast", wraps=forecast.forecast) as spy:
+        onethrone("campaign", *arguments, "--speedup=1", "--for=20m", "--dry-run").expect(0)
+    plan = spy.call_args.args[0]
+    return [run for target in plan.targets if (run := plans.any_run(plan, target))]
+
+
+def test_options_change_every_target_of_a_plan() -> None:
+    targets = "[[targets]]\nsystem = 'etcd'\n[[targets]]\nname = 'b'\nsystem.etcd.heartbeat_ms = 50"
+    Path("night.toml").write_text(f"hosts.ensembles = ['lab:3']\n{targets}", encoding="utf-8")
+    options = ["--set=election_ms=800", "--failover-deadline=11s", "--application=python3 app.py", "--never=n2"]
+    first, second = runs_of_campaign("night.toml", *options)
+    for one in (first, second):
+        assert msgspec.to_builtins(one.system_settings)["election_ms"] == 800
+        assert (one.deadlines.convergence_s, one.nemesis.never) == (11, ("n2",))
+        assert [application.command for application in one.applications or ()] == ["python3 app.py"]
+    assert msgspec.to_builtins(second.system_settings)["heartbeat_ms"] == 50

@@ -55,7 +55,7 @@ from onethrone.harness.plan import (
 )
 from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.file import independent_problems
-from onethrone.harness.plan.hosts import address_problems, with_host_spec
+from onethrone.harness.plan.hosts import address_problems, host_spec, with_host_spec
 from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.options import (
     DAY_S,
@@ -80,6 +80,7 @@ from onethrone.harness.plan.schema import (
     system_of,
     time_limit_s,
     usual_hosts,
+    with_host_names_in_never,
 )
 from onethrone.harness.results.best_effort import warn
 from onethrone.harness.runs.scheduling import run_schedule
@@ -350,14 +351,16 @@ def load(
     *,
     resumed: Path | None = None,
     changes: Document | None = None,
+    change_target: Callable[[Document], Document] | None = None,
     describe: Callable[[str, TimePlan], str] = lambda system, time: system,
     with_pods: Callable[[Plan], Plan] = lambda run: run,
 ) -> CampaignPlan:
     """Reads and fully validates a plan in order to run it. The keys in `changes` override those in the file.
 
-    `describe` is called with each system and the plan's `[time]`, and returns the system to use instead, such as the
-    complete system file for a Compose file. `with_pods` finds the hosts of a Kubernetes plan. See `trust.admit` for the
-    other arguments. Raises UsageError with all problems, one per line.
+    `change_target` returns the table to use in place of each `[[targets]]` table. `describe` is called with each system
+    and the plan's `[time]`, and returns the system to use instead, such as the complete system file for a Compose file.
+    `with_pods` finds the hosts of a Kubernetes plan. See `trust.admit` for the other arguments. Raises UsageError with
+    all problems, one per line.
     """
     remedy = f"Create a plan with `onethrone campaign --init {path} --system NAME`."
     parsed = toml_document.read(path, CampaignPlan, remedy)
@@ -377,6 +380,8 @@ def load(
     if unreadable:  # this reports them with all other problems, before a Compose file is booted
         from_document(document, path)
     toml_document.rename_systems(document, lambda system: describe(system, time))
+    if change_target:
+        document["targets"] = [change_target(table) for table in document.get("targets") or [{}]]
     return from_document(document, path, limit_is_option="limit_s" in (changes or {}).get("time", {}))
 
 
@@ -585,9 +590,30 @@ def _with_spares(plan: CampaignPlan, hosts: HostsPlan) -> HostsPlan:
     return msgspec.structs.replace(whole, spares=len(whole.names) - len(hosts.names))
 
 
+def _has_own_hosts(plan: CampaignPlan) -> bool:
+    """Returns True if Onethrone does not create all of the campaign's hosts."""
+    return any(not spec.provisioned for spec in _valid_specs(plan))
+
+
+def _valid_specs(plan: CampaignPlan) -> Iterator[HostSpec]:
+    for ensemble in plan.hosts.ensembles:
+        with suppress(UsageError):  # `_host_problems` reports it
+            yield spec_of(plan, ensemble)
+
+
+def _never(plan: CampaignPlan, hosts: HostsPlan) -> tuple[str, ...]:
+    """Returns the names in `[hosts] never` that apply to a run on these hosts."""
+    if not plan.hosts.never or _has_own_hosts(plan):
+        # Every lab has an n1, and protecting your own n1 must not take faults away from the labs.
+        return tuple(name for name in plan.hosts.never if name in hosts.names)
+    # Any other name stays, because it may be a service's. The run's own checks report a typo.
+    only_in_larger_runs = {name for spec in _valid_specs(plan) for name in spec.names} - {*host_spec(hosts).names}
+    return tuple(name for name in plan.hosts.never if name not in only_in_larger_runs)
+
+
 def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -> Plan:
     """Builds the plan of a run of the target on these hosts, without a name, a seed or a choice of fault types."""
-    return Plan(
+    run = Plan(
         system=target.system,
         system_settings=target.system_settings,
         hosts=msgspec.structs.replace(hosts, systems=target.systems),
@@ -599,7 +625,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         nemesis=NemesisPlan(
             heal_after_s=plan.heal_after_s,
             max_down=plan.hosts.max_down,
-            never=tuple(name for name in plan.hosts.never if name in hosts.names),
+            never=_never(plan, hosts),
         ),
         workload=target.workload,
         guarantees=target.guarantees,
@@ -610,6 +636,9 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         deadlines=target.deadlines,
         limits=target.limits,
     )
+    with suppress(UsageError):  # `checks.problems` reports this error
+        return with_host_names_in_never(run)
+    return run
 
 
 def fault_sets_of(plan: CampaignPlan, target: Target) -> tuple[str, ...]:
@@ -846,12 +875,9 @@ def _host_problems(plan: CampaignPlan) -> list[Problem]:
             seen += spec.names
         if not any(runs_on(plan, target, ensemble) for target in plan.targets):
             problems.append(Problem("hosts", "ensembles", f"{ensemble!r} does not have enough hosts for any target"))
-    # Every lab has an n1, and protecting your own n1 must not take faults away from the labs.
-    problems += [
-        Problem("hosts", "never", f"{name} is not one of your own hosts, and a campaign can protect no others")
-        for name in plan.hosts.never
-        if name not in seen
-    ]
+    if seen:
+        unknown = [name for name in plan.hosts.never if name not in seen]
+        problems += [Problem("hosts", "never", f"{name} is not one of your own hosts") for name in unknown]
     problems += [
         Problem("hosts", "unsupported_faults", f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")
         for fault_type in plan.hosts.unsupported_faults

@@ -177,7 +177,7 @@ def test_a_mistake_is_located_in_the_application_file(text: str, message: str) -
         ("run --plan twice.toml", "twice.toml:6: [applications 2] name: another application is already named a"),
         ("campaign --system etcd --application http://n9/", "--application: there is no service or server n9"),
         ("campaign night.toml", "night.toml:4: [targets 1] [applications 1] read: there is no service or server n9"),
-        ("campaign night.toml --application true", "--application cannot change a campaign's plan"),
+        ("campaign night.toml --application http://n8/", "there is no service or server n8"),
     ],
 )
 def test_a_misplaced_application_is_refused(arguments: str, message: str) -> None:
