@@ -6,6 +6,7 @@ Sub-commands are imported when they are called: `--help` must not wait for param
 from __future__ import annotations
 
 import contextlib
+import difflib
 import errno
 import importlib
 import json
@@ -87,7 +88,13 @@ class _Commands(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Finds the subcommand as click does, and translates deprecated names in its arguments."""
-        name, command, arguments = super().resolve_command(ctx, args)
+        try:
+            name, command, arguments = super().resolve_command(ctx, args)
+        except click.UsageError:
+            # click suggests only commands that are registered with the group, and ours are imported on demand.
+            if close := difflib.get_close_matches(args[0], _SUMMARIES, n=1):
+                ctx.fail(f"No such command {args[0]!r}. Did you mean {close[0]!r}?")
+            raise
         if command is not None:
             arguments = old_options.upgrade(command, arguments, quiet=ctx.resilient_parsing)
         return name, command, arguments

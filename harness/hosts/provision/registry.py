@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import difflib
 import importlib
+import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import cache
@@ -77,6 +78,8 @@ def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
     """Parses a string such as "lab:5" or "n1,n2,n3" into a host spec. Raises UsageError if it is invalid."""
     scheme, colon, _ = text.strip().partition(":")
     if "," in scheme or not (colon or scheme in schemes()):
+        if ssh_config is None:  # with an SSH config, the user certainly means an existing host
+            _refuse_missing_colon(text.strip())
         return existing(text.split(","), ssh_config)
     spec = provisioner(scheme).parse(text.strip())
     if spec.provisioned and ssh_config is not None:
@@ -85,6 +88,19 @@ def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
             remedy="Omit the OpenSSH config, or specify existing hosts.",
         )
     return replace(spec, ssh_config=ssh_config)
+
+
+def _refuse_missing_colon(text: str) -> None:
+    """Raises UsageError for text such as "lab3" or "3", which is far more likely a mistyped "lab:3" than a host."""
+    match = re.fullmatch(r"([a-z]*)[-_= ]?([0-9]{1,3})", text)
+    if match is None:
+        return
+    scheme, count = match[1] or "lab", match[2]
+    if scheme in schemes() and scheme != _EXISTING:
+        raise UsageError(
+            f"{text!r} was read as one host name",
+            remedy=f"Did you mean {scheme}:{count}? If you have a host with this name, write {_EXISTING}:{text}.",
+        )
 
 
 def existing(names: Sequence[str], ssh_config: Path | None = None) -> HostSpec:

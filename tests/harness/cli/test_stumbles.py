@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.harness.hosts.provision import registry
 from tests.support.outputs import command
 
 
@@ -32,3 +33,35 @@ def test_a_comparison_of_two_runs_names_the_commands_for_that(
         (tmp_path / name).touch()
     code, _, err = command(capsys, "compare", tmp_path, tmp_path)
     assert (code, "onethrone failover" in err) == (254, True)
+
+
+@pytest.mark.parametrize(
+    ("words", "hosts", "meant"),
+    [
+        ("run --system etcd --dry-run", "lab3", "lab:3"),
+        ("run --system etcd --dry-run", "3", "lab:3"),
+        ("run --store etcd --candidate true --dry-run", "containers4", "containers:4"),
+        ("campaign --system etcd --dry-run", "vms3", "vms:3"),
+        ("failover --system etcd", "lab-5", "lab:5"),
+        ("hosts check", "lab3", "lab:3"),
+        ("hosts up --dir unused", "3", "lab:3"),
+    ],
+)
+def test_a_lab_without_its_colon_is_not_taken_for_a_host(
+    words: str, hosts: str, meant: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    code, _, err = command(capsys, *words.split(), "--hosts", hosts)
+    assert (code, f"'{hosts}' was read as one host name" in err, f"Did you mean {meant}?" in err) == (254, True, True)
+
+
+def test_a_real_host_may_have_a_name_like_a_lab() -> None:
+    assert registry.parse("ssh:lab3").names == registry.parse("lab3", Path("ssh_config")).names == ("lab3",)
+    assert registry.parse("lab1,lab2,lab3").names == ("lab1", "lab2", "lab3")
+
+
+@pytest.mark.parametrize(
+    ("words", "meant"), [("rnu", "run"), ("campain", "campaign"), ("system chekc", "check"), ("hosts dwon", "down")]
+)
+def test_a_mistyped_command_suggests_the_right_one(words: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
+    code, _, err = command(capsys, *words.split())
+    assert (code, f"Did you mean '{meant}'?" in err) == (254, True), err

@@ -215,7 +215,7 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
         ("--system etc", "unknown system 'etc'"),
         ("--system etcd --set election=1", "did you mean election_ms?"),
         ("--system etcd --hosts lab:2", "2"),
-        ("--system etcd --hosts lab3", "--hosts lab3: an election needs at least 3 hosts, not 1"),
+        ("--system etcd --hosts n1", "--hosts n1: an election needs at least 3 hosts, not 1"),
         ("--system thing.toml", "there is no such system file"),
         ("--system etcd --for 6mins", "onethrone: --for '6mins': expected a duration"),
         ("--system nats --time-limit 30", "--time-limit, for target nats: 30 s is too short"),
