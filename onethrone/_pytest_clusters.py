@@ -17,7 +17,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import random
 import re
 import shlex
 import shutil
@@ -40,6 +39,7 @@ from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarnin
 from onethrone.harness.plan import candidate_options, supplies, warning_policy
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
+from onethrone.harness.runs.options import default_seed
 from onethrone.harness.systems import notation
 from onethrone.nemesis import SEED_MAX
 
@@ -177,7 +177,7 @@ class Clusters:
 
     def completed(self, request: ClusterRequest) -> dict[str, Any]:
         """Returns the options with a default seed, name and results folder. Also deletes the owner's oldest runs."""
-        seed = random.SystemRandom().randint(0, SEED_MAX)
+        seed = default_seed(request.options)
         name = _folder_name(request.owner)
         options = {"seed": seed, "name": name, "results": self.config.rootpath / "results", **request.options}
         _prune(Path(options["results"], name), self.keep_runs, before=self.started)

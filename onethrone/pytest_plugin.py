@@ -42,7 +42,7 @@ _SETTINGS = {
         "as A,B,C. Default: {}a lab.",
     ),
     "ssh_config": ("PATH", "The OpenSSH config file for reaching existing hosts. Default: your usual SSH config."),
-    "seed": ("N", "Use this random seed for every cluster. Default: {}a new seed for each cluster."),
+    "seed": ("N", "Use this random seed for every cluster. Default: {}the plan's seed, or a new one each time."),
     "results": ("PATH", "Save runs in this folder. Default: results, in pytest's rootdir."),
     "keep_runs": ("N", "For each test, keep the last N failed runs and the last N other runs. Default: 3."),
     "inconclusive": ("warn|fail", "Whether an inconclusive run causes a warning or fails the test. Default: warn."),

@@ -410,3 +410,16 @@ def test_workers_take_turns_on_given_hosts_even_after_one_is_killed(project: Pro
     assert "InconclusiveWarning" in project.output
     assert_nothing_is_left(project, lab)
     assert len(project.runs()) == 2
+
+
+def test_the_seed_of_a_plan_is_not_replaced_by_a_random_one(project: Project) -> None:
+    (project.folder / "plan.toml").write_text("seed = 0")
+    project.write(
+        "test_plan.py",
+        """
+        @pytest.mark.onethrone(plan="plan.toml")
+        def test_seed(onethrone_options):
+            assert onethrone_options["seed"] == 0
+        """,
+    )
+    assert outcomes(project.run()) == {"test_seed": "passed"}

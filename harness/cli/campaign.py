@@ -69,7 +69,7 @@ from onethrone.harness.plan import (
     warning_policy,
 )
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED, limit_problems, raise_option_problems
-from onethrone.harness.plan.file import copy_system
+from onethrone.harness.plan.file import copy_system, seed_in
 from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, LimitsPlan, Options, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
@@ -206,7 +206,7 @@ class _Options:
     time_limit_s="The length of each run. Default: 120 s, or longer for systems with slow failovers.",
     speedup="Spend 80% of the campaign with the system's timeouts divided by N, to test more elections. Use 1 to "
     "test only your normal timeouts. Default: the highest factor that the system allows.",
-    seed="The first random seed. Default: the plan's seed, or a new one with --system.",
+    seed="The first random seed. Default: the plan's seed, or a new one.",
 )
 @click.option("--dry-run", is_flag=True, help="Only print what would be tested, and roughly how many runs would fit.")
 @click.option(
@@ -476,10 +476,11 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
 
 def _new_plan(options: _Options) -> plans.CampaignPlan:
     """Builds the plan of a new campaign from --system and the other options, or loads it from the plan file."""
+    new_seed = {"seed": random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)}  # each campaign tries other schedules
     if options.systems:
         systems = tuple(_prepared_system(options, system, TimePlan()) for system in options.systems)
         options = dataclasses.replace(options, systems=systems)
-        return plans.from_document(_document(options), limit_is_option="time_limit_s" in options.run_options)
+        return plans.from_document(new_seed | _document(options), limit_is_option="time_limit_s" in options.run_options)
     if options.path is None and not DEFAULT.exists():
         raise UsageError(
             f"nothing to test: no --system was given, and there is no {DEFAULT} in this folder",
@@ -488,9 +489,12 @@ def _new_plan(options: _Options) -> plans.CampaignPlan:
     trusted = trust.Trust("trust" in options.run_options)
     path = options.path or DEFAULT
     describe, find_pods = partial(_prepared_system, options), partial(_with_pods, options, path)
+    changes = options.plan_keys()
+    if seed_in(path, "campaign plan") is None:
+        changes = new_seed | changes
     change_target = partial(_changed_target, options) if options.changes_targets else None
     return plans.load(
-        path, trusted, changes=options.plan_keys(), change_target=change_target, describe=describe, with_pods=find_pods
+        path, trusted, changes=changes, change_target=change_target, describe=describe, with_pods=find_pods
     )
 
 
@@ -539,7 +543,6 @@ def _document(options: _Options) -> Document:
     ensembles = [ensemble for text in options.systems for ensemble in system_option.ensembles(text)]
     runs = [with_settings(system_option.with_ensemble(Plan(), ensemble), options.changes) for ensemble in ensembles]
     specs = [provisioners.parse(hosts) for hosts in options.hosts]
-    seed = random.SystemRandom().randrange(0, SEED_MAX // 2, 1000)  # each campaign tries other schedules
     keys = options.plan_keys()
     largest = max(max(_usual_sizes(run)) for run in runs)
     hosts = {"ensembles": [f"lab:{largest}"]} | keys.pop("hosts", {})
@@ -559,7 +562,7 @@ def _document(options: _Options) -> Document:
             application_options.check_given(run.replace(applications=applications, hosts=hosts_plan))
             target["applications"] = [application.original for application in applications]
     keys |= msgspec.to_builtins(warning_policy.overridden(NO_POLICY, options.run_options))
-    return {"name": name, "length": "8h", "seed": seed, **keys, "hosts": hosts, "targets": targets}
+    return {"name": name, "length": "8h", **keys, "hosts": hosts, "targets": targets}
 
 
 def _target_table(run: Plan, sizes: list[int]) -> Document:

@@ -51,6 +51,18 @@ def is_on_kubernetes(run: Path) -> bool:
         return False
 
 
+def seed_in(path: Path, file_format: str = "plan") -> int | None:
+    """Returns the seed that a run's or a campaign's plan sets, or None if it sets none or cannot be read.
+
+    A loaded plan cannot tell, because its default of 0 is also a valid seed.
+    """
+    try:
+        seed = toml.read(path, file_format=file_format).get("seed")
+    except UsageError:  # loading the plan reports this
+        return None
+    return seed if isinstance(seed, int) else None
+
+
 def load(
     path: Path,
     trusted: Trust = NO_TRUST,

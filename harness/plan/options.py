@@ -312,7 +312,9 @@ class RunOptions(TypedDict, total=False):
             key="nemesis.low_thresholds",
         ),
     ]
-    seed: Annotated[Seed, Flag("The random seed that generates the faults. Default: a new seed.", key="seed")]
+    seed: Annotated[
+        Seed, Flag("The random seed that generates the faults. Default: the plan's seed, or a new one.", key="seed")
+    ]
     schedule: Annotated[
         StrPath | ScheduleData,
         Flag(

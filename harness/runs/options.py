@@ -50,7 +50,7 @@ from onethrone.harness.plan import (
     written_schedule,
 )
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan.file import load, read
+from onethrone.harness.plan.file import load, read, seed_in
 from onethrone.harness.plan.hosts import HostsPlan, spec_with_spares, with_host_spec
 from onethrone.harness.plan.options import OPTIONS, EnsemblePlan, Options, StrPath, TimePlan
 from onethrone.harness.plan.settings import with_settings
@@ -432,18 +432,27 @@ def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack
     data = options.get("schedule")
     if data is None or isinstance(data, str | PathLike):
         return None
-    servers, seed = len(plans.host_names(plan)), options.get("seed") or plan.seed
+    servers, seed = len(plans.host_names(plan)), options.get("seed")
+    if seed is None:
+        seed = plan.seed
     return written_schedule.as_file(data, servers, seed, resources, plans.hosts_of_services(plan))
 
 
+def default_seed(options: Mapping[str, Any]) -> int:
+    """Returns the seed for a run without the `seed` option: the seed in its plan file, or else a new one."""
+    path = options.get("plan")
+    seed = seed_in(Path(path)) if isinstance(path, str | PathLike) else None
+    return random.SystemRandom().randint(0, SEED_MAX) if seed is None else seed
+
+
 def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:
-    """Returns the plan with the options and `schedule` applied, and a random seed if neither file was given."""
-    if options.get("plan") is None and schedule is None:
-        plan = plan.replace(seed=random.SystemRandom().randint(0, SEED_MAX))
+    """Returns the plan with the options and `schedule` applied. Generated faults get a new seed if none is set."""
     if schedule or plan.nemesis.schedule:
         plan = plan.with_key("nemesis.faults", ())  # the plan's fault types apply only to generated schedules
     elif options.get("repeat"):
         raise _nothing_to_repeat()
+    else:
+        plan = plan.replace(seed=default_seed(options))
     return overridden(plan, options | {"schedule": schedule} if schedule else options)
 
 

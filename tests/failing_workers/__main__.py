@@ -45,6 +45,7 @@ from tests.support.processes import ONETHRONE
 
 PLAN = """
 name = "workers"
+seed = 0
 length = "{length}s"
 heal_after_s = {heal_after_s}
 report_s = 10.0

@@ -22,6 +22,7 @@ HOSTLESS = str(Path(__file__).with_name("hostless"))
 
 QUICK = """
 name = "quick"
+seed = 0
 [hosts]
 ensembles = ["lab:3"]
 jobs = 1

@@ -5,7 +5,6 @@ The campaign has one target, and one group of hosts: the member pods. So it does
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 from pathlib import Path
 
@@ -17,7 +16,6 @@ from onethrone.harness.formats.toml import Document, Problem
 from onethrone.harness.plan import toml_document
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
-from onethrone.nemesis import SEED_MAX
 
 _TARGET_KEYS = ("system", "workload", "guarantees", "applications", "known_limits", "deadlines", "limits")
 _CAMPAIGN_KEYS = ("seed", "time", "fail_on", "accept")
@@ -63,7 +61,6 @@ def _from_run(document: Document, run: Plan) -> Document:
     nemesis = document.get("nemesis", {})
     campaign: Document = {
         "name": f"{(run.name or 'kubernetes')[:30]}-campaign",
-        "seed": random.SystemRandom().randrange(0, SEED_MAX // 2, 1000),
         "heal_after_s": run.nemesis.heal_after_s,
         "hosts": {key: nemesis[key] for key in ("max_down", "never") if key in nemesis},
         "targets": [{key: document[key] for key in _TARGET_KEYS if key in document}],

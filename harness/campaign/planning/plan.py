@@ -274,7 +274,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
 
     name: str = "campaign"
     seed: Seed = 0
-    """The first seed. Each run uses the next one."""
+    """The first seed. Each run uses the next one. Default: a new seed for each campaign."""
     length: str = "8h"
     hosts: HostsSection = HostsSection()
     kubernetes: KubernetesPlan = KubernetesPlan()

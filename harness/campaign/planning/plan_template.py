@@ -12,7 +12,7 @@ _LISTED_MAX = 7
 """Maximum number of targets that get a line each."""
 _COMMENTS = {
     "name": "results are saved in results/<name>/<UTC time>/",
-    "seed": "the first seed; change it to get different faults",
+    "seed": "the first seed; remove it to get different faults each time",
     "ensembles": 'local test hosts; for your own, use ["n1,n2,n3"] and set ssh_config and allowed',
     "system": "to change its settings: { NAME = { KEY = VALUE } }",
     "servers": "cluster sizes, tested in rotation",
@@ -59,7 +59,7 @@ TEMPLATE = """\
 #   onethrone campaign --resume
 
 name = "campaign"             # results are saved in results/<name>/<UTC time>/
-seed = 0                      # the first seed; each run uses the next one
+# seed = 0                    # the first seed; each run uses the next one; by default, each campaign gets a new one
 length = "8h"                 # --for overrides it
 heal_after_s = 30.0           # a host undoes its faults after this many seconds without contact with its run
 # low_thresholds = false      # lower the system's snapshot and batch thresholds; by default, half of the runs do

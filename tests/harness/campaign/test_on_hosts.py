@@ -30,6 +30,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 PLAN = """
 name = "short"
+seed = 0
 [hosts]
 ensembles = ["lab:3"]
 jobs = 2

@@ -50,6 +50,7 @@ while True:
     time.sleep(0.2)
 """
 PLAN = """
+seed = 0
 length = "200s"
 fault_sets = { partitions = ["partition"] }
 shrink = { share = 0 }

@@ -27,6 +27,7 @@ from tests.support.dask_cluster import Cluster
 
 ON_LABS = """
 name = "spread"
+seed = 0
 [hosts]
 ensembles = ["lab:3"]
 jobs = 1
