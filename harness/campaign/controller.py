@@ -160,6 +160,11 @@ class Controller:
             for line in lacking.reasons:
                 self._log(f"{target}: the campaign cannot test {line}")
 
+    @property
+    def interrupted(self) -> bool:
+        """True if Ctrl-C or another terminating signal has arrived during the session."""
+        return bool(self._signals)
+
     def run(self) -> Totals:
         """Runs the session, and returns the campaign's totals.
 

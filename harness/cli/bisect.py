@@ -1,6 +1,6 @@
 """`onethrone bisect`: which release of a system was the first good one, or the first bad one.
 
-Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 255 interrupted (`--resume` continues).
+Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 130 interrupted (`--resume` continues).
 """
 
 from __future__ import annotations

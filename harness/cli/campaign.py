@@ -651,7 +651,8 @@ def _run_session(
         if not (session.state.totals.overall.completed or failed_boots):
             _remove_refused(run_folder, error.job_id)
         raise
-    return print_results(folder, options.as_json, _summary(folder))
+    code = print_results(folder, options.as_json, _summary(folder))
+    return exit_codes.INTERRUPTED if session.interrupted and code != exit_codes.FAILED else code
 
 
 def _remove_refused(campaign: RunFolder, job_id: str) -> None:

@@ -21,7 +21,7 @@ from onethrone.checker import synonyms
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
 from onethrone.harness.cli import old_options
 from onethrone.harness.process import exit_codes
-from onethrone.harness.process.exit_codes import HARNESS_FAILED, PASSED, WRONG_INPUT
+from onethrone.harness.process.exit_codes import HARNESS_FAILED, INTERRUPTED, PASSED, WRONG_INPUT
 from onethrone.harness.results.folder import folder_of_error
 from onethrone.harness.terminal.printing import OutputLost, escaped_streams
 
@@ -237,8 +237,10 @@ def _exit_code_and_message(error: BaseException) -> tuple[int, str]:
         return WRONG_INPUT, error.format_message()
     if isinstance(error, UsageError | HarnessError):
         return WRONG_INPUT if isinstance(error, UsageError) else HARNESS_FAILED, str(error)
-    if isinstance(error, KeyboardInterrupt | click.Abort):
-        return HARNESS_FAILED, "interrupted"
+    if isinstance(error, click.Abort):  # click wraps Ctrl-C in this, but also an EOFError, which would be our bug
+        error = error.__cause__ or error
+    if isinstance(error, KeyboardInterrupt):
+        return INTERRUPTED, "interrupted"
     where = "".join(traceback.format_exception(error)) if os.environ.get("ONETHRONE_DEBUG") else _HOW_TO_SEE_WHERE
     return HARNESS_FAILED, f"internal error: {describe_unexpected(error)}\n{where}"
 

@@ -170,7 +170,14 @@ def failover(
     plan = plan if resume else _with_copies(plan, run_folder)
     progress = Progress(quiet=quiet)
     with resumable(run_folder, NAME, "measurement", progress, trust_of(options), jobs or 1) as series:
-        result = Measurement(series, plan, progress, before).run()
+        measurement = Measurement(series, plan, progress, before)
+        try:
+            result = measurement.run()
+        except KeyboardInterrupt:
+            result = measurement.result()
+            if not result.violated:
+                raise
+            progress.announce("interrupted after a run had failed; use --resume to measure the remaining rounds")
     _print(result, run_folder.path, as_json)
     return exit_codes.for_verdict(result.valid)
 

@@ -65,8 +65,8 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
       # Repeat the last run with the same faults and settings
       onethrone run --schedule results/latest
 
-    Exits with 0 if the run passed (with or without warnings), 1 if it failed, 2 if it was inconclusive, 254 for bad
-    usage, bad input or unusable hosts, and 255 if Onethrone itself failed.
+    Exits with 0 if the run passed (with or without warnings), 1 if it failed, 2 if it was inconclusive, 130 if it was
+    interrupted before it failed, 254 for bad usage, bad input or unusable hosts, and 255 if Onethrone itself failed.
     """
     from onethrone.harness.runs.run import execute
 

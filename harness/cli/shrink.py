@@ -1,6 +1,6 @@
 """`onethrone shrink RUN`, in the simulator, or on hosts for a system that the simulator does not have.
 
-Exit codes: 0 the smallest case found is saved, 2 the run did not fail again, 254 there is nothing to shrink, 255
+Exit codes: 0 the smallest case found is saved, 2 the run did not fail again, 254 there is nothing to shrink, 130
 interrupted (the best case so far is saved).
 """
 
@@ -259,7 +259,7 @@ def _in_simulator(options: _Options, folder: Path) -> int:
         again = shlex.join(["onethrone", "simulate", "--schedule", str(folder)])
         steps = [_pytest(str(shrunk.test)), again if progress.verbose else ""]
         _conclude(shrunk, shrunk.complete, folder, [_missing_row(missing)], steps, options.quiet)
-    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.PASSED
+    return exit_codes.INTERRUPTED if shrunk.interrupted else exit_codes.PASSED
 
 
 def _simulated_goal(options: _Options, progress: Progress) -> tuple[str, WarningPolicy | None]:
@@ -424,7 +424,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
             rows.append(("Test", f"only warns, unless you run it with --onethrone-fail-on {code}" if test else ""))
         steps = [again, f"onethrone pack {shlex.quote(str(folder))}"]
         _conclude(shrunk, shrunk.whole, folder / "failing", rows, steps, options.quiet)
-    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.PASSED
+    return exit_codes.INTERRUPTED if shrunk.interrupted else exit_codes.PASSED
 
 
 def _what_was_violated(options: _Options, plan: Plan, schedule: schedules.Schedule) -> tuple[tuple[str, ...], Suspects]:

@@ -258,6 +258,8 @@ def _conclude(
     rows: Callable[[bool], list[Row]],
     result: dict[str, Any],
     warnings: Sequence[str] = (),
+    *,
+    interrupted: bool = False,
 ) -> int:
     """Prints the result of many runs, writes the CI files, and returns the exit code.
 
@@ -267,7 +269,7 @@ def _conclude(
     click.echo(json.dumps(result) if options.as_json else with_rows(colored(headline, color), rows(current().verbose)))
     if options.ci:
         options.ci.write_verdict(valid, with_rows(headline, rows(True)), warnings)
-    return exit_codes.for_verdict(valid)
+    return exit_codes.for_verdict(valid, interrupted=interrupted)
 
 
 def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: Progress, options: _Options) -> int:
@@ -406,7 +408,9 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
         saved = _save_failing(saver, tally)
     result = _sweep_json(saver, source, tally, saved, workers)
     rows = functools.partial(_sweep_rows, tally, result, _next_command(saver, tally, saved, numbers))
-    return _conclude(options, tally.valid, _headline(tally), rows, result, tally.warning_codes)
+    return _conclude(
+        options, tally.valid, _headline(tally), rows, result, tally.warning_codes, interrupted=tally.interrupted
+    )
 
 
 def _show_tally(progress: Progress, total: int | None, until_s: float | None, tally: SweepTally) -> None:

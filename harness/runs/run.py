@@ -69,6 +69,7 @@ from onethrone.harness.plan.schema import (
 from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.report.formatting import sentence
 from onethrone.harness.results import folder as folders
+from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -166,7 +167,9 @@ class RunOutcome:
     @property
     def exit_code(self) -> int:
         """The exit code of `onethrone run`, which also reflects a harness failure or a host that is still broken."""
-        return exit_codes.for_verdict(self.valid, failed=bool(self.failure or self.repair))
+        if self.repair:  # even after Ctrl-C, because a script must not take a broken host for a clean stop
+            return exit_codes.for_verdict(self.valid, failed=True)
+        return exit_codes.for_verdict(self.valid, failed=bool(self.failure), interrupted=self.interrupted)
 
     @property
     def summary(self) -> str:
@@ -347,7 +350,14 @@ def _conclude(run: _Run, error: BaseException | None, raise_setup_errors: bool, 
         LOG.error("%s", repair)
     # The custom guarantees of a live cluster are checked in the test's process.
     guarantees = () if run.live else run.plan.guarantees or ()
-    verdict = write_verdict(run.folder, run.progress, failure, guarantees, report=report)
+    try:
+        verdict = write_verdict(run.folder, run.progress, failure, guarantees, report=report)
+    except KeyboardInterrupt as interrupt:
+        # The report can take many seconds, and by then a violation is already proven and saved.
+        saved = verdict_file.read(run.folder.verdict)
+        if saved is None or saved.valid is not False:
+            raise
+        verdict, error, failure = saved, interrupt, describe_error(interrupt, run.folder)
     if setup_error:
         raise setup_error
     return RunOutcome(verdict, run.folder, failure, isinstance(error, KeyboardInterrupt), error, repair or "")

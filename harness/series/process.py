@@ -176,7 +176,9 @@ def main(
     try:
         with clock.watching(on_standstill):
             code, ending, verdict = _execute(folder, results, request)
-    except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - the parent raises it
+    except KeyboardInterrupt as error:
+        code, ending = exit_codes.INTERRUPTED, _raised(error)
+    except Exception as error:  # noqa: BLE001 - the parent raises it
         code = exit_codes.WRONG_INPUT if isinstance(error, UsageError) else exit_codes.HARNESS_FAILED
         ending = _raised(error)
     ending.stood_still_s = clock.stood_still_s

@@ -198,6 +198,7 @@ class SweepTally:
     """Workers that died."""
     problems: list[str] = field(default_factory=list)
     """Reasons, other than the runs' verdicts, why the sweep is inconclusive at best."""
+    interrupted: bool = False
 
     @property
     def runs(self) -> int:
@@ -300,6 +301,7 @@ class Sweep:
                     tally.wall_s = time.monotonic() - started
                     self._watch(tally)
         except KeyboardInterrupt:
+            tally.interrupted = True
             tally.problems.append("the simulation was interrupted")
             pool.abandon()
         except DaskClusterGone as error:

@@ -46,7 +46,7 @@ class Ending:
 PASSED = Ending(0, "passed")
 LOST = Ending(2, "inconclusive", harness=True)
 UNREACHABLE = Ending(2, "inconclusive", harness=True, may_leave_faults=True)
-SUSPENDED = Ending(255, "inconclusive", harness=True, why="suspended or paused")
+SUSPENDED = Ending(130, "inconclusive", harness=True, why="suspended or paused")
 
 
 @dataclass(frozen=True)

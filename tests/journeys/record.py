@@ -138,7 +138,7 @@ def own_server() -> None:
 
 def interrupted() -> None:
     history = Path("results/current/history.jsonl")
-    _run("--seed 2", 255, FAST_SERVER, lambda: history.exists() and history.read_text().count('"evidence"') >= 3)
+    _run("--seed 2", 130, FAST_SERVER, lambda: history.exists() and history.read_text().count('"evidence"') >= 3)
 
 
 def real_system() -> None:

@@ -36,7 +36,8 @@ def test_a_command_that_gets_no_hosts_names_each_folder_that_it_leaves(
     run_in_this_process(monkeypatch)
     monkeypatch.setattr("onethrone.harness.runs.run.open_cluster", fail)
     run = unpack("toml-system")
-    result = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(255)
+    code = 130 if isinstance(error, KeyboardInterrupt) else 255
+    result = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(code)
     folders = set(tmp_path.glob("results/*/2*")) - {run}
     if folders or isinstance(error, HarnessError):
         assert folders == {result.folder}

@@ -258,7 +258,7 @@ def test_a_canary_or_a_planted_bug_that_is_not_found_makes_the_verdict_inconclus
     (tmp_path / "nightly.toml").write_text(text)
     campaign, code = interrupted(tmp_path / "nightly.toml", tmp_path / "results", counted_seeds, "a run is counted")
     result = summary(campaign)
-    assert code == 2
+    assert code == 130
     assert result["valid"] == "unknown"
     assert result["canary"]["runs"] > result["canary"]["found"] == 0
     assert "was not found in" in result["inconclusive"][1]
@@ -353,7 +353,7 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness(tmp_path: Path, monkey
 
     _, code = interrupted(campaign, tmp_path / "results", both, "two runs failed", "--resume")
     result = summary(campaign)
-    assert code == 2
+    assert code == 130
     assert "[hosts] ensembles: gone1,gone2,gone3: gone1" in (tmp_path / "log").read_text()
     assert result["groups"] == []
     assert all("gone1" in told["why"] for told in result["harness"])

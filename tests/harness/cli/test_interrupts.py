@@ -46,7 +46,7 @@ def test_ctrl_c_while_modules_are_loaded_prints_no_traceback(tmp_path: Path, mod
         [sys.executable, "-c", BEGIN.format(module=module), *argv],
         capture_output=True, text=True, check=False, timeout=60,
     )  # fmt: skip
-    assert result.returncode in (-signal.SIGINT, 255)
+    assert result.returncode in (-signal.SIGINT, 130)
     assert result.stderr.strip() in ("", "onethrone: interrupted")
     assert result.stdout == ""
 
@@ -77,7 +77,7 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
         stdout, stderr = process.communicate(timeout=60)
     assert stdout == "INCONCLUSIVE: the simulation was interrupted.\n  Tested      0 seeds, 0 s of simulated time\n"
     assert stderr == ""
-    assert process.returncode == 2
+    assert process.returncode == 130
 
 
 @pytest.mark.slow
@@ -105,7 +105,7 @@ def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: P
         process.send_signal(signal.SIGINT)
         stdout, stderr = process.communicate(timeout=30)
     assert (stdout, stderr.strip()) == ("", "onethrone: interrupted")
-    assert process.returncode == 255
+    assert process.returncode == 130
 
 
 def test_an_error_is_json_too_where_json_is_asked_for(tmp_path: Path) -> None:

@@ -131,7 +131,7 @@ def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_checks_
     controller = start_run_with_faults(lab, tmp_path / "results", 30.0)
     controller.send_signal(signal.SIGTERM)
     output, _ = wait_for_exit(controller, 120)
-    assert controller.returncode == 255, output
+    assert controller.returncode == 130, output
     assert "interrupted" in output
     for host in lab.hosts:
         assert "onethrone" not in on_host(lab, host, "nft list tables")
@@ -162,7 +162,7 @@ def test_a_run_that_is_interrupted_before_its_history_began_leaves_no_folder(tmp
         _, printed = wait_for_exit(controller, 120)
     finally:
         controller.kill()
-    assert controller.returncode == 255, printed
+    assert controller.returncode == 130, printed
     assert not results.exists()
 
 

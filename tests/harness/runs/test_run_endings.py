@@ -6,6 +6,7 @@ Only the hosts are replaced: by a forged history, and the error that ended the r
 from __future__ import annotations
 
 import json
+import signal
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -16,6 +17,7 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.runs import checking
 from onethrone.harness.runs import run as runs
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.support.outputs import HEADLINE_BY_WORD, VALID_BY_WORD, assert_pages_show, command, facts
@@ -86,9 +88,9 @@ ENDINGS = {
     "the harness failed": Ending([EARLY], "inconclusive", 255, "ended early", FAILED),
     "failed after a violation": Ending([two_leaders, EARLY], "failed", 1, "unique-leader", FAILED),
     "failed after the last op": Ending([], "inconclusive", 255, "no host is left", FAILED),
-    "interrupted": Ending([EARLY], "inconclusive", 255, "ended early", CTRL_C),
+    "interrupted": Ending([EARLY], "inconclusive", 130, "ended early", CTRL_C),
     "interrupted after a violation": Ending([two_leaders, EARLY], "failed", 1, "unique-leader", CTRL_C),
-    "interrupted after the last op": Ending([], "inconclusive", 255, "SIGINT", CTRL_C),
+    "interrupted after the last op": Ending([], "inconclusive", 130, "SIGINT", CTRL_C),
     "planted bug found": Ending([PLANTED, two_leaders], "failed", 1, "unique-leader"),
     "planted bug not found": Ending([PLANTED], "passed", 0, "had one leader"),
 }
@@ -132,7 +134,8 @@ def test_every_output_of_a_run_gives_the_same_verdict(
 
 
 @pytest.mark.parametrize(
-    "name", ["passed", "failed", "no leader", "failed after the last op", "interrupted after a violation"]
+    "name",
+    ["passed", "failed", "no leader", "failed after the last op", "interrupted", "interrupted after a violation"],
 )
 def test_the_brief_output_and_json_give_that_verdict_too(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -151,7 +154,20 @@ def test_the_brief_output_and_json_give_that_verdict_too(
     assert printed["failure"] == str(ending.error or "")
 
 
-@pytest.mark.parametrize(("error", "expected"), [(UsageError("n1 is unusable"), 254), (FAILED, 255), (CTRL_C, 255)])
+@pytest.mark.parametrize(("changes", "expected"), [([], 130), ([two_leaders], 1)], ids=["passed", "failed"])
+def test_ctrl_c_while_the_report_is_written_keeps_a_proven_violation(
+    changes: list[Change],
+    expected: int,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    forge(monkeypatch, changes)
+    monkeypatch.setattr(checking, "report_run", lambda *_: signal.raise_signal(signal.SIGINT))
+    assert command(capsys, *RUN, tmp_path)[0] == expected
+
+
+@pytest.mark.parametrize(("error", "expected"), [(UsageError("n1 is unusable"), 254), (FAILED, 255), (CTRL_C, 130)])
 def test_no_output_gives_a_verdict_if_nothing_ran(
     error: BaseException,
     expected: int,

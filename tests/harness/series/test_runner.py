@@ -190,7 +190,7 @@ def test_runs_stop_with_their_parent_and_the_series_resumes(number: int, tmp_pat
         finally:
             parent.send_signal(number)
     folder = histories()[0].parents[3]
-    assert parent.returncode == (255 if number == signal.SIGINT else -number)
+    assert parent.returncode == (130 if number == signal.SIGINT else -number)
     subprocess.run([*failover, "--resume"], check=True)
     with series_in(folder) as series:
         assert [record.interrupted for record in series.records][:3] == [True, True, False]

@@ -158,7 +158,7 @@ def test_interrupted_it_saves_the_best_so_far(number: signal.Signals, run: Path,
         out, err = shrinking.communicate(timeout=120)
     finally:
         shrinking.kill()
-    assert shrinking.returncode == 255, err
+    assert shrinking.returncode == 130, err
     printed = json.loads(out)
     assert printed["interrupted"]
     assert not printed["complete"]

@@ -194,7 +194,7 @@ def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_proces
         finally:
             process.kill()
     # How many seeds ran depends on the machine, and one that failed outranks the interruption.
-    expected = {1: rb"FAILED: ", 2: rb"INCONCLUSIVE: the simulation was interrupted"}
+    expected = {1: rb"FAILED: ", 130: rb"INCONCLUSIVE: the simulation was interrupted"}
     assert process.returncode in expected
     assert re.match(expected[process.returncode], output), output
     assert "Traceback" not in errors.read_text()

@@ -26,7 +26,7 @@ def test_a_run_is_seen_and_ctrl_c_leaves_the_terminal_as_it_was(tmp_path: Path) 
             lambda: any("create" in line and line.startswith("clients") for line in terminal.screen), "what clients do"
         )
         terminal.type("\x03")
-        assert terminal.ended(120) == 255
+        assert terminal.ended(120) == 130
         terminal.until(lambda: terminal.shows("INCONCLUSIVE: "), "the verdict on what there is")
         assert not any(line.startswith(("n1 ", "faults ", "so far ")) for line in terminal.screen)  # the view is gone
         assert any("testing onethrone (3 servers)" in line for line in terminal.screen)  # what was said stays

@@ -148,7 +148,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
 
     run_in_this_process(monkeypatch, execute)
     results = ("--results", tmp_path / "results")
-    assert onethrone(failed, "--versions", "0.3.11..0.3.17", "--runs", "2", *results) == 255
+    assert onethrone(failed, "--versions", "0.3.11..0.3.17", "--runs", "2", *results) == 130
     assert "to continue, run: onethrone bisect --resume" in capsys.readouterr().err
     assert onethrone("--resume", "--json", *results) == 0
     result = json.loads(capsys.readouterr().out)
@@ -232,7 +232,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
     run_in_this_process(monkeypatch, execute)
     monkeypatch.chdir(tmp_path)
     command = "echo {version} | tee -a installed; echo tick_ms={version}00"
-    assert onethrone(failed, "--system", "onethrone", "--versions", "3,2,1", "--runs", "2", "--install", command) == 255
+    assert onethrone(failed, "--system", "onethrone", "--versions", "3,2,1", "--runs", "2", "--install", command) == 130
     monkeypatch.chdir(failed)
     assert onethrone("--resume", "--results", tmp_path / "results") == 0
     assert "onethrone 2 is the first bad release" in capsys.readouterr().out

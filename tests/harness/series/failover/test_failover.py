@@ -13,11 +13,14 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import Op
+from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.commands import main
 from onethrone.harness.cli.failover import _new_plan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.results.folder import create
+from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.series.failover import metrics, report
 from onethrone.harness.series.failover.baseline import Baseline, classify_change, rank_test, smallest_p_value
 from onethrone.harness.series.failover.measurement import Measurement
@@ -33,6 +36,7 @@ from tests.checker.history_builder import CONVERGENCE_S, HistoryBuilder, partiti
 from tests.harness.report.membership_histories import Changing
 from tests.support.failover_results import measured, row
 from tests.support.paths import HISTORIES
+from tests.support.series import run_in_this_process
 
 # ---- rounds ----------------------------------------------------------------------------------------------------------
 
@@ -393,6 +397,21 @@ def test_a_run_that_was_killed_is_checked_and_its_violation_fails_the_measuremen
     monkeypatch.setattr(Measurement, "_take_turns", lambda *_: None)  # no run adds a round
     with nullcontext() if violated else pytest.raises(HarnessError, match="no usable round"):
         assert Measurement(series, plan, Progress(quiet=True)).run().valid is False
+
+
+@pytest.mark.parametrize(("history", "code"), [("bad-two-leaders-in-one-epoch", 1), ("good-run", 130)])
+def test_an_interrupted_measurement_fails_only_if_a_run_has_a_violation(
+    tmp_path: Path, history: str, code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def execute(plan: Plan, results: Path, *_: object, **__: object) -> RunOutcome:
+        folder = create(results, plan.name)
+        shutil.copy(HISTORIES / f"{history}.jsonl", folder.history)
+        return RunOutcome(check(folder.history), folder, "interrupted by SIGINT", interrupted=True)
+
+    run_in_this_process(monkeypatch, execute)
+    with pytest.raises(SystemExit) as ended:
+        main(["failover", "--faults", "pause", "--results", str(tmp_path)])
+    assert ended.value.code == code
 
 
 def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_says_otherwise() -> None:
