@@ -1033,6 +1033,8 @@ class End(msgspec.Struct):
     complete: bool = True
     streams: dict[str, Stream] = {}
     reason: str | None = None
+    details: str | None = None
+    """If an error ended the run, the rest of its message after `reason`, which includes its advice."""
     impaired: dict[str, str] = msgspec.field(default_factory=dict, name="hindered")
     """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
     disturbed: dict[str, str] = {}

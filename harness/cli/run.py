@@ -130,6 +130,7 @@ def _print_outcome(outcome: RunOutcome, schedule: Path | None, as_json: bool, pr
             with_explanation=with_explanation,
             replay=replay.lines,
             next_command=replay.retry_command,
+            follows_error=bool(outcome.failure),
         )
         click.echo(outcome.with_failure_and_repair(text))
         return

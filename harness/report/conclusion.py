@@ -32,7 +32,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.wording import describe_cluster
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.inconclusive import group_reasons
-from onethrone.harness.report.next_steps import Briefing, has_given_schedule, make_briefing
+from onethrone.harness.report.next_steps import Briefing, error_advice, has_given_schedule, make_briefing
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.terminal.printing import colored, with_rows
@@ -58,17 +58,27 @@ _UNTESTED_GUARANTEES = {
 
 
 def conclusion(
-    path: Path, verdict: Verdict, *, with_explanation: bool = True, replay: Sequence[str] = (), next_command: str = ""
+    path: Path,
+    verdict: Verdict,
+    *,
+    with_explanation: bool = True,
+    replay: Sequence[str] = (),
+    next_command: str = "",
+    follows_error: bool = False,
 ) -> str:
     """Returns the text that ends a run's terminal output: the headline and its labeled rows.
 
     `path` is a run's folder or a history file. With `with_explanation`, the text starts with the explanation of the
     worst finding, and any known bug that it resembles. `replay` has the lines that compare the run with the saved run
-    that it repeats. `next_command` replaces the usual suggestion under "Next".
+    that it repeats. `next_command` replaces the usual suggestion under "Next". `follows_error` says that the error
+    that ended the run is printed just above, so it need not be quoted again.
     """
-    briefing = Briefing()
+    briefing, advice = Briefing(), []
     with warn_on_error(f"{path}: cannot explain what happened"):
         briefing = make_briefing(path, verdict)
+        advice = error_advice(path, verdict)
+    if advice and follows_error:
+        advice = ["Fix the error above, then run your command again."]
     other_faults = ""
     if verdict.valid is True and has_given_schedule(path):
         other_faults = "faults outside the given schedule"
@@ -78,6 +88,8 @@ def conclusion(
         tested = f"{cluster} with {tested}"
     if briefing.step and not next_command:
         next_command = briefing.step.command
+    if next_command.startswith("onethrone check "):  # checking the history again would only print this text again
+        next_command = ""
     rows = {
         **_reason_row(verdict),
         "Replay": replay,
@@ -96,8 +108,7 @@ def conclusion(
         "Stopped": _early_stop(verdict),
         "Not tested": next(_untested(verdict), other_faults),
         "Report": _report(resolve(path), verdict),
-        # Checking the history again would only print this text again.
-        "Next": "" if next_command.startswith("onethrone check ") else next_command,
+        "Next": advice or next_command,
     }
     ending = with_rows(colored(headline, "unknown" if verdict.outcome == "warnings" else verdict.valid), rows.items())
     explanation = [briefing.explanation, briefing.finding] if with_explanation else []

@@ -3,6 +3,7 @@
     failed         try a known fix; shrink the run, unless it is already shrunk; repeat it; bisect; share it
                    (if the failure depends on a test's own operations, no command can repeat it: only check or share it)
     warnings       shrink the run, unless it is already shrunk; repeat it; share it
+    unfinished     repeat the run, once the error that ended it is fixed
     inconclusive   repeat the run: for longer, on a less busy machine, or with normal timeouts, depending on the reason
     passed         try another seed
     imported       run the inferred schedule; share it
@@ -14,6 +15,7 @@ includes the option that permits faults on real hosts. The reader has to add tha
 from __future__ import annotations
 
 import shlex
+import textwrap
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -27,7 +29,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.filesystem import files
 from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.explanation import explain_violation
-from onethrone.harness.report.formatting import as_dict
+from onethrone.harness.report.formatting import as_dict, visible
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import confirm_command, rerun_command
 from onethrone.harness.results.run_op import run_of
@@ -39,7 +41,10 @@ from onethrone.harness.timeline.timeline import Timeline
 from onethrone.nemesis import SEED_MAX
 
 TRY_FIX = "Try the release that has the fix"
+ERROR_LINES_MAX = 20
+"""Maximum number of lines that are quoted from an error. The last ones are kept, since they have the advice."""
 _STARVED = {"starved", "clock-error", "slow-boot"}
+_UNFINISHED = {"ended-early", "cut-off", "harness-failed"}
 _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
 
 
@@ -133,10 +138,36 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     repeat, name = NextStep("Repeat the run", again), failure or folder
     if is_harmful:
         return list(_after_finding(folder, verdict, timeline, repeat, name))
-    if not (simulated or verdict.unconfirmed) and {reason.code for reason in verdict.inconclusive} & _STARVED:
-        return [NextStep("Repeat the run on a less busy machine", again)]
-    variations = [] if simulated else list(_variations(folder, verdict))
-    return [*variations, repeat]
+    if _is_unfinished(verdict):  # its other reasons, such as too few faults, are only consequences
+        steps = [NextStep("Fix whatever stopped the run, then repeat it", again)]
+    elif simulated:
+        steps = [repeat]
+    elif not verdict.unconfirmed and {reason.code for reason in verdict.inconclusive} & _STARVED:
+        steps = [NextStep("Repeat the run on a less busy machine", again)]
+    else:
+        steps = [*_variations(folder, verdict), repeat]
+    return steps
+
+
+def _is_unfinished(verdict: Verdict) -> bool:
+    """Returns True if a run is inconclusive because an error or an interruption ended it."""
+    return verdict.valid == "unknown" and any(reason.code in _UNFINISHED for reason in verdict.inconclusive)
+
+
+def error_advice(path: Path, verdict: Verdict) -> list[str]:
+    """Returns the lines that say what to do about the error that ended a run, or [] if there is none.
+
+    No command can fix such an error, and repeating the run would use its own copies of the user's broken files.
+    A run that failed under faults gets [] too, because its violation matters more. Raises HistoryError.
+    """
+    failed_at_start = verdict.valid is False and not verdict.counts.get("faults_verified")
+    if not (failed_at_start or _is_unfinished(verdict)):
+        return []
+    end = next((as_dict(op.value) for op in read(path) if op.f == "end"), {})
+    if not isinstance(details := end.get("details"), str):
+        return []
+    lines = textwrap.dedent(visible(details)).splitlines()[-ERROR_LINES_MAX:]
+    return ["Fix the error that ended the run, then run your command again.", *lines]
 
 
 def steps_after_import(path: Path) -> list[NextStep]:

@@ -55,6 +55,8 @@ class RunContext:
     """The traffic to each of the user's applications."""
     stopped_early: EarlyStop | None = None
     """When and why the run skipped its remaining faults, if it did."""
+    error_details: str | None = None
+    """If an error ended the run, the lines of its message after the first, which include its advice."""
 
     def __post_init__(self) -> None:
         """Creates `member_changes`, which depends on the other fields."""

@@ -131,6 +131,8 @@ def _record_end(context: RunContext, why_incomplete: str | None, streams: object
     value: dict[str, Any] = {"complete": not why_incomplete, "streams": streams}
     if why_incomplete:
         value["reason"] = why_incomplete
+    if context.error_details is not None:
+        value["details"] = context.error_details
     if context.stopped_early:
         value["stopped_early"] = msgspec.to_builtins(context.stopped_early)
     if context.host_problems:

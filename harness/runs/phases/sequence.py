@@ -6,7 +6,7 @@ import contextlib
 
 from onethrone.harness import HarnessError
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.harness.runs.error_text import describe_error, first_line
+from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.faults.loads import Loads
 from onethrone.harness.runs.phases.applications import start_applications
 from onethrone.harness.runs.phases.clients import create_built_in_workload, create_custom_workload
@@ -61,7 +61,7 @@ def run_phases(
         if context.recorder.failure:
             raise HarnessError(context.recorder.failure)
     except Exception as error:
-        why_incomplete = first_line(describe_error(error, context.folder))
+        why_incomplete, _, context.error_details = describe_error(error, context.folder).partition("\n")
         raise
     finally:
         with resources:

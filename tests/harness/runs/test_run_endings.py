@@ -218,3 +218,14 @@ def test_a_summary_does_not_claim_what_was_not_checked(
     assert code == 0
     assert [guarantee for guarantee, clause in CLAUSES.items() if clause not in out] == [unchecked]
     assert unchecked in out.partition("Not supported here: ")[2].partition(".")[0]
+
+
+@pytest.mark.parametrize("error", [FAILED, CTRL_C], ids=["error", "Ctrl-C"])
+def test_a_longer_run_is_not_suggested_after_a_run_that_did_not_finish(
+    error: BaseException, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    forge(monkeypatch, [lambda builder: builder.drop("phase", at=5.0), EARLY], error)
+    command(capsys, *RUN, tmp_path)
+    (tmp_path / "latest" / "schedule.json").touch()
+    _, out, _ = command(capsys, "check", tmp_path / "latest")
+    assert out.splitlines()[-1].split()[:4] == ["Next", "onethrone", "run", "--schedule"]
