@@ -56,6 +56,7 @@ from onethrone.harness.systems import mixed, proxies, registry, thresholds, time
 from onethrone.harness.systems.in_pods import InPods
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.harness.systems.labeled import CompletedSettings, LabeledSettings
+from onethrone.harness.systems.packages.pypi import Resolution
 from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
 from onethrone.nemesis.injector.network.resolver import name_of
@@ -91,6 +92,9 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The codes of the warnings that are expected, or "all". They are listed, but do not change the verdict."""
     images: tuple[str, ...] | None = None
     """Pinned container images, as `NAME:TAG@sha256:HASH`. A run records them, so that a rerun uses the same images."""
+    packages: tuple[Resolution, ...] | None = None
+    """The releases that a run installed from PyPI, including dependencies. A run records them, so that a rerun that
+    requests the same packages gets the same releases."""
     applications: tuple[ApplicationPlan, ...] | None = None
     """The user's applications, which get requests throughout the run (`harness.plan.application`)."""
     hosts: HostsPlan = HostsPlan()

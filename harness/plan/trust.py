@@ -82,6 +82,8 @@ _DATA = {
     "applications.rules_out": ANY_TEXT,
     "applications.original.*": ANY_TEXT,  # an untrusted plan loses it
     "images": ANY_TEXT,  # only a digest is taken from it, for an image that the system names
+    # These only choose the releases of packages that would be installed anyway.
+    **dict.fromkeys(("packages.requested", "packages.python", "packages.installed"), ANY_TEXT),
     **dict.fromkeys(("length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), ANY_TEXT),
     **dict.fromkeys(("hosts.network", "hosts.addresses.*", "hosts.never", "hosts.unsupported_faults"), ANY_TEXT),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "nemesis.never", "simulator.search"), ANY_TEXT),

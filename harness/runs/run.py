@@ -421,14 +421,16 @@ class _Run:
                     plan.hosts.directory,
                     progress,
                     plan.images or (),
+                    resolutions=plan.packages or (),
                     alike=cluster.alike,
                     in_pods=plan.kubernetes.enabled,
                 ) as installed,
                 Releases(plan, ensemble, cluster, progress) as releases,
             ):
-                if pins := programs.pins(installed):
-                    save_plan(plan.replace(images=pins), folder)
-                releases.fetch(schedule.faults)
+                upgraded = [host for release in releases.fetch(schedule.faults) for host in release.programs.values()]
+                images, packages = programs.pins(installed), programs.resolutions_of([*installed.values(), *upgraded])
+                if images or packages:
+                    save_plan(plan.replace(images=images or plan.images, packages=packages or None), folder)
                 ready_cluster = dataclasses.replace(cluster, capabilities=capabilities, programs=installed)
                 with contextlib.closing(Recorder(folder.history)) as recorder:
                     self._deploy(_Setup(ready_cluster, system, ensemble, directory, faults, releases), recorder)

@@ -73,13 +73,13 @@ def add_conda_package(
     archive.with_name("repodata.json").write_text(json.dumps(repodata))
 
 
-def add_wheel(index: Path, name: str, tag: str, source: str, requires: str = "") -> None:
-    """Version 1.0 of a module, with a command of the same name that calls its `main`."""
-    info = f"{name}-1.0.dist-info"
+def add_wheel(index: Path, name: str, tag: str, source: str, requires: str = "", version: str = "1.0") -> None:
+    """A release of a module, with a command of the same name that calls its `main`."""
+    info = f"{name}-{version}.dist-info"
     index.mkdir(exist_ok=True)
-    with zipfile.ZipFile(index / f"{name}-1.0-{tag}.whl", "w") as wheel:
+    with zipfile.ZipFile(index / f"{name}-{version}-{tag}.whl", "w") as wheel:
         wheel.writestr(f"{name}.py", source)
-        metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: 1.0\n"
+        metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
         wheel.writestr(f"{info}/METADATA", metadata + (f"Requires-Dist: {requires}\n" if requires else ""))
         wheel.writestr(f"{info}/WHEEL", f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {tag}\n")
         wheel.writestr(f"{info}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n")

@@ -82,7 +82,12 @@ class Releases(contextlib.ExitStack):
             cluster = self._cluster
             system = WithServices(system_at(self._plan, self._ensemble, version), cluster.services)
             installed = programs.installed(
-                cluster.remotes, cluster.privilege, system, self._plan.hosts.directory, self._progress
+                cluster.remotes,
+                cluster.privilege,
+                system,
+                self._plan.hosts.directory,
+                self._progress,
+                resolutions=self._plan.packages or (),
             )
             self.by_version[version] = InstalledRelease(system, self.enter_context(installed), version)
         return [self.by_version[version] for version in versions]

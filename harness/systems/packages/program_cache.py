@@ -64,11 +64,13 @@ class Contents(NamedTuple):
     """The version and hash of what a build function put into its folder.
 
     `size_with_owners` is set, in bytes, only if the files must keep their owners and modes, as in an image.
+    `packages` lists every Python package that was installed from PyPI, as NAME==VERSION.
     """
 
     version: str
     sha256: str
     size_with_owners: int | None = None
+    packages: tuple[str, ...] = ()
 
 
 class ProgramTree(msgspec.Struct, frozen=True):
@@ -79,6 +81,7 @@ class ProgramTree(msgspec.Struct, frozen=True):
     sha256: str
     size: int
     has_owners: bool = False
+    packages: tuple[str, ...] = ()
 
     @property
     def path(self) -> Path:
@@ -103,11 +106,21 @@ def cached(package: str, request: Sequence[str], build: Callable[[Path], Content
     Raises:
         UsageError: `build` raised it, or the cache cannot be written.
     """
-    key = hashlib.sha256(json.dumps(list(request)).encode()).hexdigest()[:32]
+    key = _key(request)
     with contextlib.ExitStack() as stack:
         with workspace(key, package):
             tree = _use(key, stack) or _build(key, package, build, stack)
         yield tree
+
+
+def last_answer(request: Sequence[str]) -> ProgramTree | None:
+    """Returns the cache's record of the tree for a request, or None. Unlike `cached`, this builds and locks nothing."""
+    return files.read_record(_root() / "requests" / _key(request), ProgramTree)
+
+
+def _key(request: Sequence[str]) -> str:
+    """Returns the name under which the cache records the answer to a request."""
+    return hashlib.sha256(json.dumps(list(request)).encode()).hexdigest()[:32]
 
 
 @contextlib.contextmanager
@@ -254,9 +267,9 @@ def _use(key: str, stack: contextlib.ExitStack) -> ProgramTree | None:
 def _build(key: str, package: str, build: Callable[[Path], Contents], stack: contextlib.ExitStack) -> ProgramTree:
     """Builds a tree, caches it under the request key, and locks it against eviction. Then prunes the cache."""
     folder = subfolder("building") / key / "tree"
-    version, sha256, size_with_owners = build(folder)
+    version, sha256, size_with_owners, packages = build(folder)
     size = _open_to_all(folder) if size_with_owners is None else size_with_owners
-    tree = ProgramTree(tree_name(package, sha256), version, sha256, size, has_owners=size_with_owners is not None)
+    tree = ProgramTree(tree_name(package, sha256), version, sha256, size, size_with_owners is not None, packages)
     subfolder("trees").chmod(0o755)
     if not _lock(tree.path, fcntl.LOCK_SH, stack):  # another request may have led to the same tree
         _lock(folder, fcntl.LOCK_SH, stack)

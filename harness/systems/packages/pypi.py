@@ -3,7 +3,7 @@
     archive = fetch_release("pysyncobj", "0.3.14", {"0.3.14": "2f6d..."})
     archive.path, archive.sha256          a wheel, or a source archive, as PyPI has it
     list_releases("pysyncobj")            every version, oldest first
-    install("pymongo", "4.10.1", host, folder)      a release and its dependencies, unpacked for such a host
+    fetched(["pymongo==4.10.1", "redis"], host)     these packages and their dependencies, unpacked for such a host
 
 The rules:
 
@@ -12,13 +12,14 @@ The rules:
 2.  Only the controller fetches.  Hosts get the files over SSH and need no network.
 3.  Archives are cached in `$XDG_CACHE_HOME/onethrone/releases` (by default below `~/.cache`), each whole or not at all.
 
-`fetch_release` is for a plug-in that unpacks an archive itself.  `install` builds a tree for `program_cache`, which has
+`fetch_release` is for a plug-in that unpacks an archive itself.  `fetched` builds a tree for `program_cache`, which has
 its own rules: it pins no hash.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import importlib.metadata
 import json
@@ -27,18 +28,22 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
+
+import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.filesystem import files, user_dirs
 from onethrone.harness.systems.packages.program_cache import (
     Contents,
     Platform,
+    ProgramTree,
     UnavailableProgram,
+    cached,
     digest,
+    last_answer,
     locked,
     no_such_release,
 )
@@ -46,6 +51,7 @@ from onethrone.harness.terminal import progress
 
 DEADLINE_S = 300
 _VERSION = re.compile(r"\d[\w.]{0,40}")
+_PIN = re.compile(r"\w[\w.-]*==\w[\w.!+-]*", re.ASCII)
 _VARIES = re.compile(r"__pycache__|\.dist-info/")
 """Matches the files that differ between two installations of the same wheels, and so are left out of the hash."""
 _LISTED = "Available versions: "
@@ -67,6 +73,22 @@ markers.  uv's do, but uv ignores the user's configuration of pip, such as a mir
 
 class _NoMatch(UnavailableProgram):
     """Every index answered, and none has a release that fits."""
+
+
+class Resolution(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The releases that pip chose for one program's packages. It applies only to the same request."""
+
+    requested: tuple[str, ...]
+    """The packages that were asked for, as NAME or NAME==VERSION."""
+    python: str
+    """The hosts' Python version, such as "3.11"."""
+    installed: tuple[str, ...]
+    """Every package that was installed, including dependencies, as NAME==VERSION."""
+
+    @classmethod
+    def of(cls, requirements: Sequence[str], host: Platform, installed: tuple[str, ...]) -> Resolution:
+        """Returns the record that `installed` was chosen for these requirements on such a host."""
+        return cls(tuple(sorted(requirements)), _markers(host)["python_version"], installed)
 
 
 @dataclass(frozen=True)
@@ -106,21 +128,21 @@ def fetch_release(project: str, version: str, pinned: Mapping[str, str]) -> PyPI
     return archive
 
 
-@cache
+@functools.cache
 def _cached_archive(project: str, version: str) -> PyPIArchive:
     """Returns a release's archive from the cache, downloading it first if needed. Raises UsageError."""
-    cached = user_dirs.cache() / "releases"
+    folder = user_dirs.cache() / "releases"
     name = f"{project}-{version}"
     try:
-        if not (cached / name).is_dir():
-            with locked(scratch := cached / f".{name}", name):
-                if not (cached / name).is_dir():  # another process may have been faster
+        if not (folder / name).is_dir():
+            with locked(scratch := folder / f".{name}", name):
+                if not (folder / name).is_dir():  # another process may have been faster
                     _download(project, version, scratch / name)
-                    os.rename(scratch / name, cached / name)
-        (path,) = (cached / name).iterdir()
+                    os.rename(scratch / name, folder / name)
+        (path,) = (folder / name).iterdir()
         return PyPIArchive(path, hashlib.sha256(path.read_bytes()).hexdigest())
     except (OSError, ValueError) as error:
-        raise UsageError(f"{name} cannot be saved in {cached}: {error}") from None
+        raise UsageError(f"{name} cannot be saved in {folder}: {error}") from None
 
 
 def list_releases(project: str) -> tuple[str, ...]:
@@ -143,48 +165,93 @@ def list_releases(project: str) -> tuple[str, ...]:
 def _download(project: str, version: str, folder: Path) -> None:
     """Downloads a release's archive into `folder`, without its dependencies."""
     progress.current().announce(f"downloading {project} {version} from PyPI")
-    with _listing_near(project, version):
+    with _listing_near([f"{project}=={version}"]):
         _pip(f"{project} {version}", "download", "--quiet", "--no-deps", "--dest", str(folder), f"{project}=={version}")
 
 
 @contextlib.contextmanager
-def _listing_near(project: str, version: str) -> Iterator[None]:
-    """Replaces pip's error in the block with one that lists the closest releases, if the version does not exist."""
+def _listing_near(requirements: Sequence[str]) -> Iterator[None]:
+    """Replaces pip's error in the block with one that lists the closest releases, if a pinned one does not exist."""
     try:
         yield
     except _NoMatch:
-        released: tuple[str, ...] = ()
-        with contextlib.suppress(UnavailableProgram):
-            released = list_releases(project) if version else ()
-        if released and version not in released:
-            raise no_such_release(project, version, "PyPI", released) from None
+        for requirement in requirements:
+            project, version = _project(requirement), requirement.partition("==")[2]
+            released: tuple[str, ...] = ()
+            with contextlib.suppress(UnavailableProgram):
+                released = list_releases(project) if version else ()
+            if released and version not in released:
+                raise no_such_release(project, version, "PyPI", released) from None
         raise
 
 
-def install(requirement: str, version: str, host: Platform, folder: Path) -> Contents:
-    """Installs a release (the newest for "") and its dependencies into `folder`. Returns its version and their hash.
+def fetched(
+    requirements: Sequence[str], host: Platform, resolutions: Sequence[Resolution] = ()
+) -> contextlib.AbstractContextManager[ProgramTree]:
+    """Returns a context manager that installs packages together unless they are cached, and keeps them cached.
 
-    A package that has no wheel is built here, which works for any host if it is pure Python.  Raises
-    UnavailableProgram.
+    Each requirement is NAME or NAME==VERSION, optionally with extras. If one of the `resolutions` is for the same
+    requirements and Python version, exactly its releases are installed. Raises UsageError.
     """
-    project, display_name = requirement.partition("[")[0], f"{requirement} {version}".strip()
+    request = ["pypi-packages", *requirements, *host]
+    pins: tuple[str, ...] = ()
+    for earlier in resolutions:
+        if earlier == Resolution.of(requirements, host, earlier.installed):
+            pins = earlier.installed
+    for pin in pins:
+        if not _PIN.fullmatch(pin):  # the plan may be untrusted, and pip would also accept an option or a URL
+            raise UsageError(f"must be NAME==VERSION, not {pin!r}", where="[[packages]] installed")
+    # A rerun on the same machine finds the original run's tree, so it needs no network.
+    known = last_answer(request)
+    if known is None or known.packages != pins:
+        request += pins
+    return cached(_project(requirements[0]), request, functools.partial(_install, requirements, pins, host))
+
+
+def version_in(tree: ProgramTree, requirement: str) -> str:
+    """Returns the release of a requirement's project that a tree contains, or "" if it has none."""
+    versions = dict(package.split("==") for package in tree.packages)
+    return versions.get(_project(requirement), "")
+
+
+def _project(requirement: str) -> str:
+    """Returns the normalized name (PEP 503) of a requirement's project.
+
+    >>> _project("Async_Timeout[extra]==4.0.3")
+    'async-timeout'
+    """
+    return re.sub(r"[-_.]+", "-", re.split(r"[\[=]", requirement)[0]).lower()
+
+
+def _install(requirements: Sequence[str], pins: Sequence[str], host: Platform, folder: Path) -> Contents:
+    """Installs packages and their dependencies into `folder`, with one call of pip, so that all their versions agree.
+
+    `pins` only constrain versions, and add no package. A package that has no wheel is built here, which works for any
+    host if it is pure Python.  Raises UnavailableProgram.
+    """
+    display_name = ", ".join(requirement.replace("==", " ") for requirement in requirements)
     progress.current().announce(f"downloading {display_name} from PyPI")
-    pinned, wheels = f"{requirement}=={version}" if version else requirement, str(folder.with_name("wheels"))
-    options = ["--quiet", "--target", str(folder), "--only-binary=:all:", f"--python-version={host.python}"]
+    wheels, constraints = str(folder.with_name("wheels")), folder.with_name("constraints.txt")
+    constraints.write_text("\n".join(pins), encoding="utf-8")
+    wanted = ["--quiet", "--constraint", str(constraints), *requirements]
+    options = ["--target", str(folder), "--only-binary=:all:", f"--python-version={host.python}"]
     options += [f"--platform={tag}_{host.machine}" for tag in _platform_tags(host.glibc)]
     markers = _markers(host)
-    with _listing_near(project, version):
+    if pins:
+        display_name += " (with the releases that the plan lists under [[packages]])"
+    with _listing_near([*requirements, *pins]):
         try:
-            _pip(display_name, "install", *options, pinned, markers=markers)
+            _pip(display_name, "install", *options, *wanted, markers=markers)
         except UnavailableProgram:
-            _pip(display_name, "wheel", "--quiet", "--use-pep517", "--wheel-dir", wheels, pinned, markers=markers)
+            _pip(display_name, "wheel", "--use-pep517", "--wheel-dir", wheels, *wanted, markers=markers)
             display_name += f" for Python {host.python} on {host.machine}"
-            _pip(display_name, "install", *options, "-f", wheels, pinned, markers=markers)
+            _pip(display_name, "install", *options, "-f", wheels, *wanted, markers=markers)
     for script in folder.glob("bin/*"):
         _use_python_of_host(script)
-    installed = next(iter(importlib.metadata.distributions(name=project, path=[str(folder)])), None)
+    installed = importlib.metadata.distributions(path=[str(folder)])
+    packages = tuple(sorted(f"{_project(package.name)}=={package.version}" for package in installed))
     code = [path for path in files.walk(folder) if not _VARIES.search(str(path.relative_to(folder)))]
-    return Contents(installed.version if installed else version, digest(folder, code))
+    return Contents("", digest(folder, code), packages=packages)
 
 
 def _markers(host: Platform) -> dict[str, str]:
@@ -249,6 +316,13 @@ def _failure(display_name: str, log: str, stderr: str) -> UnavailableProgram:
         return UnavailableProgram(
             "\n".join([f"building {display_name} or one of its dependencies failed ({step}):", *lines]),
             remedy="Install the build dependencies on this machine, or choose a release that has a wheel.",
+        )
+    conflict = re.search(r"The conflict is caused by:\n((?: +\S.*\n)+)", log)
+    if conflict and not _unreachable(display_name, log):
+        lines = [f"  {line.strip()[:LINE_MAX]}" for line in conflict[1].splitlines()][:BUILD_LINES]
+        return UnavailableProgram(
+            "\n".join([f"these packages cannot be installed together: {display_name}. pip says:", *lines]),
+            remedy="Change or remove one of the pinned versions.",
         )
     lines = stderr.strip().splitlines() or ["pip gave no reason"]
     errors = [line.removeprefix("ERROR: ")[:LINE_MAX] for line in lines if line.startswith("ERROR")] or lines[-1:]

@@ -19,10 +19,11 @@ from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.plan import trust
 from onethrone.harness.process import signals
+from onethrone.harness.runs.programs import _search_paths
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned
 from onethrone.harness.systems.packages import conda, program_cache, pypi
-from onethrone.harness.systems.packages.program_cache import Contents, Platform, UnavailableProgram, cached
+from onethrone.harness.systems.packages.program_cache import Contents, Platform, ProgramTree, UnavailableProgram, cached
 from onethrone.harness.systems.programs import fetched, releases_of
 from onethrone.harness.systems.toml_system import programs, schema
 from tests.support.programs import PLACEHOLDER, TOY, add_conda_package, add_wheel, write_toy
@@ -184,7 +185,7 @@ def test_a_pypi_release_comes_with_its_dependencies_for_the_host(
         add_wheel(index, "native", tag, f"TAG = {tag!r}")
     with fetched(Program("thing", pypi="thing"), HOST._replace(machine="aarch64")) as tree:
         script = tree.path / "bin" / "thing"
-        assert tree.version == "1.0"
+        assert tree.packages == ("native==1.0", "thing==1.0")
         assert "/usr/bin/env python3" in script.read_text()
         output = subprocess.check_output(
             [script], env=os.environ | {"PYTHONPATH": str(tree.path)}, text=True, timeout=60
@@ -305,3 +306,26 @@ def test_a_host_cannot_report_just_any_platform(answer: list[str]) -> None:
     assert msgspec.convert(programs_on_host.probe(""), Platform).machine == os.uname().machine
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert(answer, Platform)
+
+
+def test_a_program_is_found_before_the_copy_that_another_package_brings_along() -> None:
+    def tree(*commands: str) -> ProgramTree:
+        def with_commands(folder: Path) -> Contents:
+            contents = build(folder, " ".join(commands))
+            (folder / "bin").mkdir()
+            for command in commands:
+                (folder / "bin" / command).touch()
+            return contents
+
+        with cached(commands[0], commands, with_commands) as built:
+            return built
+
+    kafka, java = tree("kafka", "java"), tree("java")
+    trees = {Program("kafka", conda="kafka"): kafka, Program("java", conda="openjdk", version="17"): java}
+    assert [Path(folder).parent.name for folder in _search_paths(trees)["PATH"]] == [java.name, kafka.name]
+
+
+@pytest.mark.parametrize("pin", ["--index-url=http://elsewhere", "a==1\n-f /tmp", "a @ file:///tmp/a.zip"])
+def test_the_releases_in_a_plan_cannot_pass_options_or_urls_to_pip(pin: str) -> None:
+    with pytest.raises(UsageError, match="must be NAME==VERSION"):
+        pypi.fetched(["a"], HOST, [pypi.Resolution(("a",), "3.9", (pin,))])
