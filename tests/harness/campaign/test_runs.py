@@ -247,7 +247,7 @@ def test_a_campaign_under_nohup_outlives_its_terminal_and_waits_while_the_disk_i
     messages = process.stdout + process.stderr
     assert "in vain" not in messages, messages
     assert "Traceback" not in messages, messages
-    for expected in ("terminated 2", "INCONCLUSIVE: the campaign stopped early (the disk has", "low 2", "freed 0"):
+    for expected in ("terminated 130", "INCONCLUSIVE: the campaign stopped early (the disk has", "low 2", "freed 0"):
         assert expected in messages, messages
     assert set(counted_seeds(latest_campaign(tmp_path / "results")).values()) == {1}
 
