@@ -78,11 +78,11 @@ class _NoMatch(UnavailableProgram):
 class Resolution(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The releases that pip chose for one program's packages. It applies only to the same request."""
 
-    requested: tuple[str, ...]
+    requested: tuple[str, ...] = ()
     """The packages that were asked for, as NAME or NAME==VERSION."""
-    python: str
+    python: str = ""
     """The hosts' Python version, such as "3.11"."""
-    installed: tuple[str, ...]
+    installed: tuple[str, ...] = ()
     """Every package that was installed, including dependencies, as NAME==VERSION."""
 
     @classmethod

@@ -65,3 +65,9 @@ def test_a_real_host_may_have_a_name_like_a_lab() -> None:
 def test_a_mistyped_command_suggests_the_right_one(words: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
     code, _, err = command(capsys, *words.split())
     assert (code, f"Did you mean '{meant}'?" in err) == (254, True), err
+
+
+def test_a_mistake_in_the_packages_of_a_plan_is_bad_input(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "plan.toml").write_text('hosts.make = "lab:3"\n[[packages]]\npython = 3\n')
+    code, _, err = command(capsys, "run", "--plan", tmp_path / "plan.toml", "--dry-run")
+    assert (code, "python" in err) == (254, True), err
