@@ -121,9 +121,9 @@ def test_attached_pods_recover(namespace: Cluster, running_etcd: str, tmp_path: 
 def kill_agents(cluster: Cluster, agents: str) -> None:
     """Kills all processes in the agents' containers at once, as the kernel does when a node runs out of memory."""
     pods = [pod for pod in Cluster(cluster.folder, agents).get("pods")["items"] if pod["spec"].get("hostPID")]
-    # The node's own processes also see a pod's mounts, but not at this path.
-    in_agents = set(processes(" /onethrone ", "mountinfo"))
-    victims = [each for pod in pods for each in processes(pod["metadata"]["uid"], "mountinfo") if each in in_agents]
+    # The node's own processes also see a pod's mounts, but have another root directory.
+    candidates = [process for pod in pods for process in processes(pod["metadata"]["uid"], "mountinfo")]
+    victims = [process for process in candidates if os.path.exists(process / "root/onethrone/pods.pyz")]
     assert len(victims) > len(pods)
     for number in (signal.SIGSTOP, signal.SIGKILL):  # stopped first, so that no watchdog sees its injector die
         for process in victims:

@@ -34,24 +34,23 @@ def bare_pods(namespace: Cluster, folder: Path, restart_policy: str = "Always") 
     return plan
 
 
-@pytest.mark.parametrize("restart_policy", ["Always", "Never"])
+@pytest.mark.parametrize(("restart_policy", "ending_faults"), [("Always", {"kill"}), ("Never", set())])
 def test_a_default_run_leaves_bare_pods_running(
-    restart_policy: str, namespace: Cluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    restart_policy: str, ending_faults: set[str], namespace: Cluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     plan = bare_pods(namespace, tmp_path, restart_policy)
     command = ["run", f"--plan={plan}", ALLOW_CONTEXT, f"--results={tmp_path}", "--seed=1", "--set=detect_s=1"]
     command.append("--failover-deadline=3s")  # nothing moves the label, so each wait takes the whole deadline
     assert onethrone(*command, "--dry-run", "--json") == 0
     planned = {fault["type"] for fault in json.loads(capfd.readouterr().out)["faults"]}
+    assert planned & {"kill", "delete-pod"} == ending_faults
 
     assert onethrone(*command) in (0, 1, 2)
 
     assert [pod["status"]["phase"] for pod in namespace.get("pods")["items"]] == ["Running", "Running"]
     assert "db-0 has no controller" in capfd.readouterr().err
     injected = {op.f for op in load((tmp_path / "latest").resolve()).ops() if op.process == "nemesis"}
-    for fault_types in (planned, injected):
-        assert "delete-pod" not in fault_types
-        assert ("kill" in fault_types) == (restart_policy == "Always")
+    assert injected & {"kill", "delete-pod"} == ending_faults
 
 
 def test_a_repeated_run_refuses_another_cluster_with_the_same_context_name(
