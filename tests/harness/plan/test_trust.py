@@ -295,7 +295,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
     assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {
         *(f"kubernetes.{key}" for key in ("manifests", "chart", "release", "values", "command", "directory", "image")),
         *(f"kubernetes.{key}" for key in ("namespace", "members", "container", "coordinators", "coordinator_hosts")),
-        *("kubernetes.leader_label", "kubernetes.leader_lease"),
+        *("kubernetes.leader_label", "kubernetes.leader_lease", "kubernetes.pull_secret"),
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
         *("hosts.ssh_config", "hosts.power_command", "hosts.directory", "guarantees", "workload.client"),
         *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),

@@ -77,7 +77,7 @@ def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
     [
         (["failover", "--faults", "kill,isolate", "--never", "n2"], "--faults: isolate: `never` protects n2"),
         (["failover", "--faults", "halves", "--hosts", "lab:5", "--max-down", "1"], "max_down is 1"),
-        (["campaign", "--system", "etcd", "--never", "n9"], "never: n9 is not one of your own hosts"),
+        (["campaign", "--system", "etcd", "--never", "n9"], "never: n9 is not one of the hosts"),
     ],
 )
 def test_commands_that_inject_faults_keep_to_the_limits_of_their_options(
