@@ -155,11 +155,19 @@ class PodHosts:
             try:
                 self._exec(node, *COMMAND, "heal")
             except KubectlFailed as error:
-                if time.monotonic() > deadline:
+                if time.monotonic() > deadline or not self._may_restart(node):
                     return error.message
             else:
                 return None
             time.sleep(1)
+
+    def _may_restart(self, node: str) -> bool:
+        """Returns False if our pod on the node was deleted or evicted, so that waiting for it is pointless."""
+        try:
+            agents = pods.select(self._installed.own, "")
+        except KubectlFailed:
+            return True
+        return any(pod["metadata"]["name"] == self._installed.agents.get(node) for pod in agents)
 
     def _archive(self) -> bytes:
         """Returns a tar archive with our code and the run's SSH key, for the privileged pods."""
