@@ -271,9 +271,9 @@ def _check_options(options: _Options) -> None:
         )
     if options.resume and "application" in options.run_options:
         raise UsageError("--resume cannot change a campaign's applications", remedy="Remove --application.")
-    if options.resume and (options.systems or options.changes or shaping):
+    if options.resume and (options.systems or options.changes_targets or shaping):
         raise UsageError(
-            "--resume cannot change a campaign's systems, hosts or seeds",
+            "--resume cannot change a campaign's systems, limits, hosts or seeds",
             remedy="Remove the options that change them, or start a new campaign.",
         )
     has_policy = warning_policy.is_given(options.run_options)

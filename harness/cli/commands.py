@@ -92,7 +92,7 @@ class _Commands(click.Group):
             name, command, arguments = super().resolve_command(ctx, args)
         except click.UsageError:
             # click suggests only commands that are registered with the group, and ours are imported on demand.
-            if close := difflib.get_close_matches(args[0], _SUMMARIES, n=1):
+            if close := difflib.get_close_matches(args[0], [*_SUMMARIES, "--help"], n=1):
                 ctx.fail(f"No such command {args[0]!r}. Did you mean {close[0]!r}?")
             raise
         if command is not None:

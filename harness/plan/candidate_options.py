@@ -59,6 +59,9 @@ def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
     options, named = candidates_of(given), os.fspath(given.get("system") or "")
     if options == CandidateOptions():
         return named, []
+    if options == CandidateOptions(pypi=options.pypi):
+        message = Message(Option("pypi"), " needs ", Option("application"), ", or ", Option("candidate"))
+        raise UsageError(message, remedy="Pass the command of the program that gets these packages, too.")
     if named:
         return _with_overrides(named, options), []
     require_both(options)

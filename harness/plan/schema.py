@@ -76,7 +76,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     name: str = ""
     """The subfolder of the results in which the run is saved. Default: the system's name."""
     seed: Seed = 0
-    """The random seed that generates the faults. Default: a new seed for each run."""
+    """The random seed that generates the faults. Default: a new seed for each run, or 0 with a written schedule."""
     system: str = registry.DEFAULT
     """The system under test."""
     system_settings: SystemSettings | None = None

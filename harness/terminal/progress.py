@@ -164,6 +164,8 @@ class Progress:
         self._diverted: Callable[[str], object] | None = None
         self._bar: rich.progress.Progress | None = None
         self._works: list[Work] = []
+        self.delay: str | None = None
+        """What the run is waiting for, if that may take any time. The live view shows it too."""
         self._last_update = ""
 
     @property
@@ -303,7 +305,8 @@ class Progress:
             self._works[-1].extend(extra_s)
 
     def show_delay(self, text: str | None) -> None:
-        """Shows `text` instead of the time left of the innermost `working` block, until this is called with None."""
+        """Shows `text` instead of the time left, until this is called with None."""
+        self.delay = text
         if self._works:
             self._works[-1].delay = text
 

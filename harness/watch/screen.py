@@ -107,7 +107,7 @@ class Screen:
             drawn: object = None
             while not self._stop.wait(PERIOD_S):
                 grown = self._read()
-                now = (int(self._watcher.now / 1e9), self._region.size())
+                now = (int(self._watcher.now / 1e9), self._region.size(), self._progress.delay)
                 if grown or self._pending or now != drawn:
                     drawn = now
                     self._draw()
@@ -135,7 +135,7 @@ class Screen:
     def _draw(self) -> None:
         """Prints the pending log lines, and redraws the view below them."""
         width, height = self._region.size()
-        lines = frame(self._watcher, width, height) if self._watcher.status.servers else []
+        lines = frame(self._watcher, width, height, self._progress.delay) if self._watcher.status.servers else []
         self._region.draw(self._take_pending(), lines)
 
     def _take_pending(self) -> list[str]:
@@ -213,10 +213,13 @@ def _clip(line: list[Part], cells_max: int) -> list[Part]:
 # ---- what is drawn -------------------------------------------------------------------------------------------------
 
 
-def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
-    """Returns the lines of the live view for a terminal of this size, omitting details that do not fit."""
+def frame(watcher: HistoryWatcher, columns: int, rows: int, delay: str | None = None) -> list[list[Part]]:
+    """Returns the lines of the live view for a terminal of this size, omitting details that do not fit.
+
+    `delay` says what the run is waiting for, and replaces the time left.
+    """
     status, now = watcher.status, watcher.now
-    head, rest = [_heading_line(status, now, columns)], _findings_lines(watcher, columns)
+    head, rest = [_heading_line(status, now, columns, delay)], _findings_lines(watcher, columns)
     if rows >= 8:
         rest = [_faults_line(status, now, columns), *rest]
     if rows >= 12:
@@ -231,16 +234,18 @@ def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
     return [*head, *lines[:free_rows], *rest][: max(1, rows - 1)]
 
 
-def _heading_line(status: RunStatus, now: int, columns: int) -> list[Part]:
+def _heading_line(status: RunStatus, now: int, columns: int, delay: str | None) -> list[Part]:
     """Returns the view's top line: elapsed time, phase and time left, and then the system and seed if they fit."""
     seconds = int(now / 1e9)
     remaining_s = status.remaining_s(now)
     first = f"waiting for the first {status.timeline.election.evidence}"
     phase = "finished" if status.ended else status.phase_text or first
-    if len(phase) > columns - 45:
+    if delay or len(phase) > columns - 45:
         phase = phase.split(":")[0]
     heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}"
-    if remaining_s is not None:
+    if delay:
+        heading += f" · {delay}"
+    elif remaining_s is not None:
         heading += f" · {time_left(remaining_s)}"
     run_label = f"{status.system or status.name}"
     if status.bug:

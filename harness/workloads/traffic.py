@@ -157,7 +157,7 @@ class ApplicationTraffic:
             while error := self._send():
                 if isinstance(error, OperationFailed) and error.code:  # it answered, so it has finished starting
                     deadline = min(deadline, time.monotonic() + REFUSED_S)
-                if isinstance(error, ClientNotStarted) or time.monotonic() + RETRY_PAUSE_S >= deadline:
+                if isinstance(error, ClientNotStarted) or not self._may_retry(deadline - RETRY_PAUSE_S):
                     raise UnusableClients(
                         f"no request to the application {self.name} succeeded: {error}",
                         remedy="No fault was injected. Check the application's description, and its log in services/.",
@@ -166,6 +166,10 @@ class ApplicationTraffic:
         finally:
             watchdog.cancel()
 
+    def _may_retry(self, deadline: float) -> bool:
+        """Returns False after `deadline`, or after `stop`. The process cannot exit while `verify` keeps trying."""
+        return time.monotonic() < deadline and not self._stop.is_set()
+
     def _verify_list(self) -> None:
         """Polls the application until it lists each acknowledged value exactly once.
 
@@ -173,7 +177,7 @@ class ApplicationTraffic:
         """
         deadline = time.monotonic() + PATIENCE_S
         while problem := self._problem_with_list():
-            if time.monotonic() >= deadline:
+            if not self._may_retry(deadline):
                 raise UnusableClients(
                     f"the application {self.name} {problem}",
                     remedy="No fault was injected. The list must have every value exactly once. For an HTTP service, "

@@ -301,10 +301,19 @@ def _pip(display_name: str, *arguments: str, markers: Mapping[str, str] | None =
         log = re.sub(r"(?m)^\d{4}-\S+ ", "", file.read())
     if pip.returncode:
         raise _failure(display_name, log, pip.stderr)
+    _refuse_unknown_extras(arguments, log)
     # A list would lack the releases of a skipped index.  Some indexes answer 403 for a project that they do not have.
     if arguments[0] == "index" and (error := _unreachable(display_name, log, answers="40[34]")):
         raise error
     return pip.stdout
+
+
+def _refuse_unknown_extras(arguments: Sequence[str], log: str) -> None:
+    """Raises UnavailableProgram for an extra that the user has mistyped. pip only warns, and installs without it."""
+    with_extras = {_project(argument) for argument in arguments if "[" in argument}
+    for warning, project in re.findall(r"(?m)^ *WARNING: ((\S+) \S+ does not provide the extra .*)", log):
+        if _project(project) in with_extras:
+            raise UnavailableProgram(warning, remedy="Correct the name of the extra, or remove it.")
 
 
 def _failure(display_name: str, log: str, stderr: str) -> UnavailableProgram:

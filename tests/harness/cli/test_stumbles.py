@@ -60,7 +60,8 @@ def test_a_real_host_may_have_a_name_like_a_lab() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "meant"), [("rnu", "run"), ("campain", "campaign"), ("system chekc", "check"), ("hosts dwon", "down")]
+    ("words", "meant"),
+    [("rnu", "run"), ("help", "--help"), ("campain", "campaign"), ("system chekc", "check"), ("hosts dwon", "down")],
 )
 def test_a_mistyped_command_suggests_the_right_one(words: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
     code, _, err = command(capsys, *words.split())

@@ -48,6 +48,12 @@ def test_a_pin_holds_against_an_earlier_package_and_a_rerun_gets_the_same_depend
     assert "base 1.0, extra 1.0" in onethrone("run", "--schedule", run).stderr
 
 
+def test_an_extra_that_does_not_exist_is_refused() -> None:
+    result = onethrone(*RUN, "--pypi", "base[sokcs]==1.0")
+    assert result.returncode == 254
+    assert "does not provide the extra 'sokcs'" in result.stderr
+
+
 def test_pins_that_conflict_are_refused() -> None:
     release("strict", "1.0", requires="base>=2")
     result = onethrone(*RUN, "--pypi", "strict==1.0", "--pypi", "base==1.0")

@@ -46,6 +46,8 @@ with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", f
         command, _, rest = request.rstrip("\\n").partition(" ")
         if command == "log":
             progress.announce(rest)
+        elif command == "delay":
+            progress.show_delay(rest)
         elif command == "break":
             screen.frame = lambda *_: 1 / 0
         elif command == "hold":
@@ -162,6 +164,14 @@ def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(s
     logged = [n for n, line in enumerate(terminal.screen) if "s  line " in line or "creating hosts" in line]
     assert logged == list(range(6))  # above, in their order, and none is lost
     assert sum(line.startswith("n5 ") for line in terminal.screen) == 1  # the view is there once
+
+
+@pytest.mark.slow
+def test_the_view_says_what_the_run_is_waiting_for(stage: Stage) -> None:
+    staged = stage()
+    staged.begin()
+    staged.send("delay waiting for api to recover")
+    staged.until("waiting for api to recover", "the delay is in the heading")
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ import ssl
 import subprocess
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -229,3 +230,18 @@ def test_the_traffic_goes_on_while_requests_hang(shop: Shop) -> None:
     shop.is_answering.set()
     sender.drain(is_patient=True)
     assert sorted(f"order-{op[3]}" for op in ops if op[1] == "ok") == sorted(shop.orders)
+
+
+def test_ctrl_c_does_not_wait_for_an_application_that_is_still_starting(shop: Shop) -> None:
+    refused = threading.Event()
+
+    def refuse(host: str, _port: int) -> socket.socket:
+        refused.set()
+        raise ConnectionRefused(host, "nothing listens")
+
+    starting = traffic_to(HttpClient(HttpRequests(write="http://api/{value}"), refuse), [])
+    with ThreadPoolExecutor() as pool:
+        verifying = pool.submit(starting.verify, 40)
+        assert refused.wait(30)
+        starting.stop()
+        assert isinstance(verifying.exception(timeout=30), UnusableClients)

@@ -128,6 +128,8 @@ def test_a_run_without_hosts_gets_three_candidates(project: Path, capsys: pytest
     [
         ("run --store etcd", "--store needs --candidate"),
         ("run --candidate x", "--candidate needs --store"),
+        ("run --system etcd --pypi six", "--pypi needs --application, or --candidate"),
+        ("campaign --resume --failover-deadline 3s", "--resume cannot change"),
         ("failover --lease-time 3", "--lease-time needs --store and --candidate"),
         ("campaign --system etcd --store etcd", "--store cannot be combined with the system etcd"),
         ("run --store none --candidate ./missing", "--candidate: the file ./missing does not exist"),
