@@ -62,15 +62,19 @@ def _is_fencing(table: Table, kill: Op) -> bool:
 
 
 def _cut_off(table: Table, host: str) -> Intervals:
-    """Returns when partitions separated a host from a majority of the members, or of the coordinators."""
-    groups = [set(group) for group in (table.run.voters, table.run.coordinators) if group]
+    """Returns when a host could not reach a majority of the members, or had lost most of the coordinators.
 
-    def lacks_majority(drops: frozenset[Fact]) -> bool:
-        unreachable = {link.peer for link in drops if link.host == host}
-        unreachable |= {link.host for link in drops if link.peer == host}
-        return any(2 * len(group - unreachable) <= len(group) for group in groups)
+    A peer that is down or paused counts too, because no probe can tell that from a partition.
+    """
+    members, coordinators = set(table.run.voters), set(table.run.coordinators)
 
-    return table.timeline(("drops",), "recorded", lacks_majority).where()
+    def is_cut_off(facts: frozenset[Fact]) -> bool:
+        links = [{fact.host, fact.peer} for fact in facts if fact.kind == "drops"]
+        lost = {fact.host for fact in facts if fact.kind != "drops"}.union(*(ends for ends in links if host in ends))
+        lost.discard(host)
+        return 2 * len(members & lost) >= len(members) or 2 * len(coordinators & lost) > len(coordinators)
+
+    return table.timeline(("drops", "down", "paused"), "recorded", is_cut_off).where()
 
 
 def check_probes(table: Table, findings: Findings) -> None:

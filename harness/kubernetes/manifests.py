@@ -20,6 +20,8 @@ PLACEHOLDER = "onethrone-xxxxxxxx"
 """Stands for the fresh namespace before a run has chosen its name."""
 WITH_LOOKUPS = "--dry-run=server"
 """The option with which a chart's `lookup` function reads the cluster, as it does under `helm install`."""
+_UNSAFE_IN_HELM = re.compile(r"[<\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
+"""Helm deletes "<no value>" from a template's output, and YAML rejects or changes the other characters."""
 
 
 def rendered(plan: KubernetesPlan) -> list[Object]:
@@ -85,12 +87,12 @@ def of_chart(plan: KubernetesPlan, namespace: str) -> list[Object]:
     if plan.is_allowed:
         # This fails for a correct chart that needs a CRD or an object which the run has yet to create.
         with contextlib.suppress(UsageError):
-            return parse_chart(plan, render_chart(plan, namespace, "--include-crds", WITH_LOOKUPS))
-    return parse_chart(plan, render_chart(plan, namespace, "--include-crds"))
+            return render_chart(plan, namespace, "--include-crds", WITH_LOOKUPS)
+    return render_chart(plan, namespace, "--include-crds")
 
 
-def render_chart(plan: KubernetesPlan, namespace: str, *options: str) -> bytes:
-    """Returns the YAML that `helm template` prints for the plan's chart, with these options. Raises UsageError."""
+def render_chart(plan: KubernetesPlan, namespace: str, *options: str) -> list[Object]:
+    """Returns the objects that `helm template` prints for the plan's chart, with these options. Raises UsageError."""
     argv = [*helm_argv(plan, namespace, "template", plan.chart), "--skip-tests", *options]
     argv += [f"--values={path}" for path in plan.values]
     try:
@@ -108,12 +110,21 @@ def render_chart(plan: KubernetesPlan, namespace: str, *options: str) -> bytes:
     except KubectlFailed as error:
         raise UsageError(error.message, where="kubernetes.context") from None
     # Helm may print the digest of a chart that it has pulled before the first document.
-    return b"".join(result.stdout.partition(b"---\n")[1:])
+    yaml = b"".join(result.stdout.partition(b"---\n")[1:])
+    return _parse(plan.chart, "--filename=-", yaml) if yaml else []
 
 
-def parse_chart(plan: KubernetesPlan, yaml: bytes) -> list[Object]:
-    """Returns the objects in the output of `render_chart`. Raises UsageError."""
-    return _parse(plan.chart, "--filename=-", yaml)
+def for_helm(objects: Sequence[Object], namespace: str) -> bytes:
+    """Returns YAML from which Helm can read nothing but these objects, in this namespace.
+
+    Passing on the chart's own text would let it choose where Helm and kubectl disagree, as they do about a `List`.
+    """
+    documents = []
+    for each in objects:
+        placed = {**each, "metadata": {**each["metadata"], "namespace": namespace}}
+        text = json.dumps(placed, ensure_ascii=False)
+        documents.append(_UNSAFE_IN_HELM.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
+    return "".join(f"---\n{document}\n" for document in documents).encode()
 
 
 def _capabilities(kubectl: Kubectl) -> list[str]:

@@ -53,16 +53,17 @@ def notes(plan: KubernetesPlan, members: Sequence[Object], tested: Sequence[Obje
 def check_default_faults(plan: Plan, tested: Sequence[Object]) -> None:
     """Raises UsageError if any default fault could end one of the user's own containers for good.
 
-    Leaving out `kill` is not enough if there is a liveness probe, which kills a paused or isolated server for us.
+    Leaving out `kill` is not enough if a pause or a partition is bound to end the container too.
     """
     if plan.nemesis.faults or plan.nemesis.schedule:
         return
     for pod in tested:
         for container in containers_of(pod):
-            if container.get("livenessProbe") and _restart_policy(pod, container) == "Never":
+            has_probe = bool(container.get("livenessProbe"))
+            if _restart_policy(pod, container) == "Never" and (has_probe or plan.kubernetes.leader_lease):
+                risk = "its liveness probe may kill it" if has_probe else "it may exit when it loses the Lease"
                 raise UsageError(
-                    f"the pod {pod['metadata']['name']} has a liveness probe and restartPolicy: Never, so a pause or "
-                    "a partition could get it killed, and nothing would restart it",
+                    f"the pod {pod['metadata']['name']} has restartPolicy: Never, and during a fault, {risk}",
                     remedy="Set restartPolicy: Always, or accept that risk by choosing the fault types with --faults.",
                 )
 

@@ -8,8 +8,8 @@
     hosts and healing them need no consent.
 4.  On Kubernetes, consent belongs to a cluster, because a context's name says little: every k3s context is called
     "default". The option --allow-context records the cluster's UID in the plan's `allowed_cluster`, which is inherited
-    in the same way as `[hosts] allowed`. Without that key, no cluster is contacted. With it, the first request asks
-    for the UID, and any other cluster gets no second one.
+    in the same way as `[hosts] allowed`. Without that key, no cluster is contacted. With it, any other cluster is
+    asked only for its UID.
 """
 
 from __future__ import annotations

@@ -80,7 +80,7 @@ def test_an_exit_during_a_partition(
         pytest.param("n1", partition("n1", "n2 n3"), 17.5, True, id="healed-during-the-last-probe"),
         pytest.param("n1", partition("n1", "n2 n3"), 12, False, id="healed-long-before"),
         pytest.param("n1", partition("n1", "n3 d1"), 30, False, id="with-the-majority"),
-        pytest.param("n1", [{"paused": ["n2", "n3"]}], 30, False, id="last-working-server"),
+        pytest.param("n1", [{"paused": ["n2", "n3"]}], 30, True, id="replicas-do-not-answer"),
         pytest.param("n3", partition("n3", "n1 n2 d1 d2 d3"), 30, False, id="replica"),
     ],
 )
@@ -101,6 +101,14 @@ def test_only_the_kill_of_a_primary_without_a_majority_is_fencing(
     assert ("probe-kill" not in codes(verdict)) == is_fencing
     assert ("fencing: the primary n1 was cut off" in verdict.summary) == is_fencing
     assert not [finding for finding in verdict.findings if "failureThreshold" in (finding.advice or "")]
+
+
+def test_losing_one_of_two_coordinators_is_no_reason_to_fence(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(3, {"kubernetes": True}, leader_label="role=primary", deciders=["d1", "d2"])
+    builder.hit(partition("n1", "d1"), 10, 30)
+    kubelet(builder, "killing", 18, probe=LIVENESS)
+    stops(builder, 19)
+    assert "probe-kill" in codes(builder.finish().check(tmp_path))
 
 
 @pytest.mark.parametrize("steps_down", [False, True])

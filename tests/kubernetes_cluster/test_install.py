@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import subprocess
 from collections.abc import Iterator
@@ -80,6 +81,14 @@ def role(name: str, annotations: Object | None = None) -> Object:
     return {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": metadata}
 
 
+def definition(group: str, kind: str, scope: str) -> Object:
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
+    plural = f"{kind.lower()}s"
+    spec = {"group": group, "scope": scope, "names": {"kind": kind, "plural": plural}, "versions": [version]}
+    crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "spec": spec}
+    return crd | {"metadata": {"name": f"{plural}.{group}"}}
+
+
 def member(container: Object | None = None, node: str = "n1", **metadata: str) -> Object:
     pod = idle_pod("db", container or {}, nodeSelector={"kubernetes.io/hostname": node})
     pod["metadata"] |= {"labels": {"app": "db"}, **metadata}
@@ -151,13 +160,10 @@ def test_manifests_a_chart_and_a_command_are_confined_and_removed(
 
 def test_a_custom_resource_is_installed_with_its_definition(namespace: Cluster, tmp_path: Path) -> None:
     group = f"{namespace.namespace_name}.invalid"
-    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
-    spec = {"group": group, "scope": "Namespaced", "names": {"kind": "Db", "plural": "dbs"}, "versions": [version]}
-    crd: Object = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "spec": spec}
     custom = {"apiVersion": f"{group}/v1", "kind": "Db", "metadata": {"name": "db"}}
     plan = plan_with(manifests=(write(tmp_path / "db.yaml", custom),), chart=chart(tmp_path / "chart", member()))
     assert "the cluster has no kind Db" in refusal(plan)
-    write(tmp_path / "chart/crds/db.yaml", crd | {"metadata": {"name": f"dbs.{group}"}})
+    write(tmp_path / "chart/crds/db.yaml", definition(group, "Db", "Namespaced"))
     with install.installed(plan, Progress(), ()) as run:
         assert "belongs to another run" in refusal(plan)
         assert run.kubectl.get(f"dbs.{group}/db")
@@ -197,6 +203,48 @@ def test_a_hidden_hook_cannot_replace_a_cluster_wide_object(existing_role: str, 
     condition = '{{ if lookup "v1" "Namespace" "" .Release.Namespace }}'
     (tmp_path / "templates/hidden.yaml").write_text(f"{condition}\n{hook}\n{{{{ end }}}}\n")
     assert "would replace the existing" in refusal(plan)
+
+
+def test_helm_cannot_read_another_namespace_into_the_checked_text(namespace: Cluster, tmp_path: Path) -> None:
+    """Helm removes "<no value>" from whatever a template prints."""
+    plan = plan_with(chart=chart(tmp_path, member()))
+    metadata = f"  name: new\n  name<no <no value>value>space: {namespace.namespace_name}"
+    (tmp_path / "templates/odd.yaml").write_text(f"apiVersion: v1\nkind: ConfigMap\nmetadata:\n{metadata}\n")
+    with contextlib.suppress(UsageError), install.installed(plan, Progress(), ()):
+        pass
+    assert not remains(namespace, "configmap/new")
+
+
+def test_a_decoy_in_another_api_group_does_not_hide_a_replacement(existing_role: str, tmp_path: Path) -> None:
+    group, hook = f"{existing_role}.invalid", role(existing_role, {"helm.sh/hook": "pre-install"})
+    write(tmp_path / "crds/decoy.yaml", definition(group, "ClusterRole", "Cluster"))
+    plan = plan_with(chart=chart(tmp_path, member(), hook, hook | {"apiVersion": f"{group}/v1"}))
+    assert "would replace the existing" in refusal(plan)
+
+
+def test_a_hook_on_a_list_does_not_replace_a_definition(namespace: Cluster, tmp_path: Path) -> None:
+    crd = definition(f"{namespace.namespace_name}.invalid", "Order", "Namespaced")
+    name = f"crd/{crd['metadata']['name']}"
+    namespace.create(crd)
+    uid = namespace.get(name)["metadata"]["uid"]
+    metadata = {"name": "all", "annotations": {"helm.sh/hook": "pre-install"}}
+    hook = {"apiVersion": "v1", "kind": "List", "metadata": metadata, "items": [crd]}
+    try:
+        with install.installed(plan_with(chart=chart(tmp_path, member(), hook)), Progress(), ()):
+            assert namespace.get(name)["metadata"]["uid"] == uid
+    finally:
+        namespace.kubectl("delete", name, "--ignore-not-found")
+
+
+def test_a_chart_may_have_any_text_and_its_own_definitions(namespace: Cluster, tmp_path: Path) -> None:
+    crd = definition(f"{namespace.namespace_name}.invalid", "Order", "Namespaced")
+    plan = plan_with(chart=chart(tmp_path, member(), crd, role(namespace.namespace_name) | {"rules": []}))
+    data = '  text: "<a> \\U0001F600\\n---\\n"'
+    (tmp_path / "templates/text.yaml").write_text(
+        f"apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: a}}\ndata:\n{data}"
+    )
+    with install.installed(plan, Progress(), ()) as run:
+        assert run.kubectl.get("configmap/a")["data"]["text"] == "<a> \U0001f600\n---\n"
 
 
 def test_a_chart_can_look_up_the_manifests_and_is_rendered_only_once(tmp_path: Path) -> None:

@@ -150,8 +150,10 @@ def test_a_coordinator_that_would_stay_down_is_not_killed() -> None:
 
 def test_a_default_run_does_not_provoke_a_probe_whose_kill_would_be_final() -> None:
     plan, fragile = Plan(), pod(restart="Never", livenessProbe={"periodSeconds": 10})
-    with pytest.raises(UsageError, match="db-0 has a liveness probe and restartPolicy: Never"):
+    with pytest.raises(UsageError, match="its liveness probe may kill it"):
         traits.check_default_faults(plan, [fragile])
+    with pytest.raises(UsageError, match="may exit when it loses the Lease"):
+        traits.check_default_faults(plan.with_key("kubernetes.leader_lease", "mine"), [pod(restart="Never")])
     traits.check_default_faults(plan.with_key("nemesis.faults", ("pause",)), [fragile])
     traits.check_default_faults(plan, [pod(restart="Never"), pod(livenessProbe={"periodSeconds": 10})])
 
