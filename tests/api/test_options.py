@@ -129,7 +129,7 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
         ({"schedule": "gone.json"}, "`schedule` gone.json: there is no such file"),
         ({"plan": "empty.toml"}, 'Pass hosts="lab:5"'),
         ({"faults": ["host-clock"]}, "add allow_host_clock=True"),
-        ({"pypi": ["redis"]}, "`pypi` needs `store` and `candidate`"),
+        ({"pypi": ["redis"]}, "`pypi` needs `application`, or `candidate`"),
         ({"system": "etcd", "lease_time_s": 3}, "`lease_time_s` cannot be combined with the system etcd"),
         ({"system": "zookeeper@3.9.4"}, "does not download"),
         ({"hosts": "a,b,c", "ssh_config": "odd", "yes_i_own_these_hosts": True}, 'use ssh="openssh"'),
