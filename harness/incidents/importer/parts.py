@@ -16,6 +16,8 @@ The rules:
 7.  If a server loses its role or its leader, the last unrecognized warnings before that are kept. So are the first
     unrecognized warnings while it has no leader.
 8.  If a server loses its leader and immediately sees that leader working, the loss is undone. Only a lock was free.
+9.  Every server may have the same wildcard or loopback address. If a log begins again under such a name, it is
+    another server's log.
 
 Example: in `cat zk1.log zk2.log`, time goes backward where the second file begins. Its first lines name no writer, so
 they wait until "Starting quorum peer, myid=2".
@@ -51,7 +53,13 @@ from onethrone.harness.systems.logs.log_formats import (
     Symptom,
     Timestamp,
 )
-from onethrone.harness.systems.logs.log_parsing import LINE_MAX, printable, trouble_in, without_numbers
+from onethrone.harness.systems.logs.log_parsing import (
+    LINE_MAX,
+    is_local_address,
+    printable,
+    trouble_in,
+    without_numbers,
+)
 from onethrone.harness.systems.logs.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
 from onethrone.harness.systems.reports import (
     GroupCreated,
@@ -568,7 +576,9 @@ class _Splitter:
     def _part_of(self, writer: str) -> LogPart:
         """Returns the part of this writer, creating it if necessary, and detects interleaved servers."""
         part, current = self._parts.get(writer), self._part
-        if part is None and current is not None and current.writer is None and not self._begins_again(current):
+        if part is not None and is_local_address(writer) and self._begins_again(part):
+            part = None  # as in `cat a.log b.log`, where both servers log this address
+        elif part is None and current is not None and current.writer is None and not self._begins_again(current):
             part, current.writer = current, writer
         elif part is None and current is not None and current.is_starting and ":" in writer and not self._is_unsure:
             part = self._new_part(writer)

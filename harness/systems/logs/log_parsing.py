@@ -92,6 +92,9 @@ _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
         r"EOF|[Cc]onnection reset|[Bb]roken pipe|forcibly closed|Client Closed|(?:Read|Write) Error"
     ),
 }
+_ADDRESS = r"(?:\w+://|[\w.-]+@)?(?:{})(?::\d+)?"
+_WILDCARD = re.compile(_ADDRESS.format(r"0\.0\.0\.0|\*|\[[0:]+\]|::|(?=:\d)"))
+_LOOPBACK = re.compile(_ADDRESS.format(r"127(?:\.\d+){3}|localhost(?:\.localdomain)?|\[[0:]+:1\]|::1"))
 _GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
 _UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}
 _ERROR_WORDS = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
@@ -199,6 +202,20 @@ def trouble_in(record: Record, at: HostTime) -> Symptom | None:
     text = f"{record.message}: {detail}" if detail else record.message or line
     name = _NAME.search(line) if kind == "peer-unresolved" else None
     return Symptom(at, kind, shorten(text.strip(), LINE_MAX), name[1] if name else None)
+
+
+def is_wildcard_address(name: str) -> bool:
+    """Returns True for an address on which a server can listen, but at which no other server can reach it.
+
+    >>> [is_wildcard_address(name) for name in ("[::]:8201", "http://0.0.0.0:2380", ":7000", "10.0.0.0:7000")]
+    [True, True, True, False]
+    """
+    return _WILDCARD.fullmatch(name) is not None
+
+
+def is_local_address(name: str) -> bool:
+    """Returns True for a wildcard or loopback address, which servers on different machines may have in common."""
+    return is_wildcard_address(name) or _LOOPBACK.fullmatch(name) is not None
 
 
 def shorten(line: str, length_max: int) -> str:

@@ -50,7 +50,13 @@ from onethrone.harness.formats import toml
 from onethrone.harness.systems import catalog
 from onethrone.harness.systems.logs import log_formats
 from onethrone.harness.systems.logs.log_formats import SEEN_AT_WORK, SEEN_S, Record, Report, Symptom, SymptomKind
-from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, go_duration_s, signature_of
+from onethrone.harness.systems.logs.log_parsing import (
+    LINE_MAX,
+    ErrorLimiter,
+    go_duration_s,
+    is_wildcard_address,
+    signature_of,
+)
 from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
@@ -64,7 +70,7 @@ from onethrone.harness.systems.toml_system import patterns, placeholders, schema
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.systems.toml_system.heartbeats import Heartbeats
 from onethrone.harness.systems.toml_system.log import PatternLogParser
-from onethrone.harness.systems.toml_system.names import OwnNames
+from onethrone.harness.systems.toml_system.names import UNNAMED, OwnNames
 from onethrone.harness.systems.toml_system.patterns import Captures, PatternSet
 from onethrone.harness.systems.toml_system.state import NAME_MAX, ROLE_KEYS, Update
 from onethrone.harness.systems.toml_system.tables import Patterns, SystemFile
@@ -344,6 +350,8 @@ class PatternReader:
             if kind != main_kind and kind not in _LEADER_NAMING_KINDS:
                 continue
             peer = _captured(notes, kind, "peer") or None
+            if peer and is_wildcard_address(peer):
+                peer = None
             if peer and kind in ("leader-timeout", "led-before"):
                 yield from self._report_names_once(log_formats.ServerNames((peer,)))
             duration_s = _duration_s(notes[kind])
@@ -482,6 +490,10 @@ class PatternReader:
         """
         state, last = replace(report, granted=None), self._last.get(group)
         vote = report.granted if self._reports_votes else None
+        if state.leader == UNNAMED:
+            state = replace(state, leader=None)
+        if vote is not None and vote.leader == UNNAMED:
+            vote = None
         if last is not None and last.role == state.role == "FOLLOWING" and (state.leader, state.epoch) == (None, None):
             state = last  # a bare "I am a follower" does not clear the known leader or epoch
         if self._remembers and state.role == "FOLLOWING" and (state.epoch or 0) <= (self._epoch or math.inf):

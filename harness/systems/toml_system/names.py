@@ -22,11 +22,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.logs.log_parsing import is_wildcard_address
 
 FOUND_MAX = 32
 """Maximum number of reported names that are kept for one server: the latest ones."""
 PREFIX_MIN = 4
 """Minimum length of a prefix that abbreviates a long hexadecimal name."""
+UNNAMED = "an unnamed server"
+"""What a wildcard address in an imported log resolves to. Every server may have that address."""
 
 _NOBODY = ("none", "null", "nil", "<nil>", "nobody", "unknown", "undefined", "-", "-1")
 _LONG_HEX = re.compile(r"[0-9a-f-]{16,}")
@@ -131,6 +134,8 @@ class OwnNames(NameIndex):
 
     def resolve(self, name: str, speaker: str) -> str | None:
         """Returns this server's ID for its own names, None for words such as "none", and any other name unchanged."""
+        if is_wildcard_address(name):
+            return UNNAMED
         if any(name == own or _abbreviates(name, own) for own in self.of(self._identity)):
             return self._identity
         return None if name.lower() in _NOBODY else name
