@@ -13,7 +13,7 @@ The cause of a gap (a leaderless period) is the first of these that fits:
     lock-lost      the lock service answered that the lock was gone, and no line says why
     lost-quorum    the leader stepped down for lack of followers, or too many followers were down
     deposed        the leader stepped down for another server's higher epoch, before the gap
-    resigned       the leader stepped down for another reason
+    resigned       the leader stepped down for another reason, such as a lease that it could not renew in time
     disconnected   the other servers' connections to the leader were closed or refused
     unresolved     the other servers could not resolve a name
     silent         the other servers did not hear from the leader in time
@@ -42,9 +42,15 @@ from onethrone.harness.incidents.analysis.summary_file import Clue, Leader, Lead
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import CLOSED_KINDS, NAMING_KINDS, PRIMARY_KINDS, STORE_KINDS
-from onethrone.harness.systems.logs.log_layout import text_field
-from onethrone.harness.systems.logs.log_parsing import failure_kind, shorten
+from onethrone.harness.systems.logs.log_formats import (
+    CLOSED_KINDS,
+    NAMING_KINDS,
+    PRIMARY_KINDS,
+    REASON_KINDS,
+    STORE_KINDS,
+)
+from onethrone.harness.systems.logs.log_layout import details
+from onethrone.harness.systems.logs.log_parsing import failure_kind, shorten, signature_of
 from onethrone.harness.timeline.transitions import ServerTransition
 
 NEAR_NS = 10_000_000_000
@@ -72,6 +78,8 @@ COUNTS_MAX = 1_000
 CLUES_MAX = 3
 HINTS_MAX = 2
 LINE_MAX = 300
+LOGGED_MAX_NS = 1 << 62
+"""A larger offset from the start of the history cannot be formatted as a date."""
 CHRONIC_NS = 60_000_000_000
 """DNS or certificate errors that began this long before a gap did not cause the gap."""
 
@@ -158,7 +166,9 @@ class ClueIndex:
 
     def __init__(self) -> None:
         self._signs: list[Clue] = []
-        self._counts: dict[tuple[str, str, str | None], SymptomCount] = {}
+        self._counts: dict[tuple[str, str, str | None, str], SymptomCount] = {}
+        self._origins: dict[int, tuple[str, int | None]] = {}
+        """By op, the file and the timestamp of the line that a state quotes."""
         self._timeout_ns = 0
         """How long servers wait for a silent leader, if a line says so."""
         self._first: dict[str, ServerTransition] = {}
@@ -167,10 +177,12 @@ class ClueIndex:
         """The servers that have logged what only a leader logs, before any line about their election."""
 
     def feed(self, op: Op) -> None:
-        """Stores the op as a clue and counts it, if the op is a symptom."""
+        """Stores the op as a clue and counts it, if the op is a symptom. Of a state, remembers where its line is."""
+        value = as_dict(op.value)
+        if op.f == "state" and "file" in value and len(self._origins) < SIGNS_MAX:
+            self._origins[op.index] = origin_of(op)
         if op.f != "symptom":
             return
-        value = as_dict(op.value)
         peer, duration_s, count = value.get("peer"), value.get("duration_s"), value.get("count")
         clue = Clue(str(op.process), op.time, op.index, str(value.get("kind")), _quotable_line(value.get("line")))
         clue.peer = peer if isinstance(peer, str) else None
@@ -178,7 +190,8 @@ class ClueIndex:
         clue.group = group if isinstance(group := value.get("group"), str) else None
         clue.longest_s = most if isinstance(most := value.get("longest_s"), int | float) and 0 <= most < 1e9 else None
         clue.peer_name = name if isinstance(name := value.get("peer_name"), str) else None
-        if clue.kind in PRIMARY_KINDS and clue.peer_name:
+        clue.file, clue.logged = origin_of(op)
+        if clue.kind in (*PRIMARY_KINDS, "transfer") and clue.peer_name:
             clue.peer_name = clue.peer_name.replace(" ", ":")
         self._keep(clue)
         if clue.kind == "led-before" and (clue.peer or clue.peer_name):
@@ -187,7 +200,7 @@ class ClueIndex:
             self.led_before.add(clue.host)
         if clue.kind == "leader-timeout" and clue.duration_s:
             self._timeout_ns = round(clue.duration_s * 1e9)
-        key = (clue.host, clue.kind, clue.peer_name if clue.kind in PRIMARY_KINDS else clue.peer)
+        key = (clue.host, clue.kind, clue.peer_name if clue.kind in PRIMARY_KINDS else clue.peer, reason_in(clue))
         if clue.kind not in (*NAMING_KINDS, "warning") and (key in self._counts or len(self._counts) < COUNTS_MAX):
             total = self._counts.setdefault(key, SymptomCount(clue, op.time, 0))
             total.last_time = op.time
@@ -278,6 +291,8 @@ class ClueIndex:
         is_ordinary = gap.cause == "start" if gap.new_leader else bool(stops)
         gap.is_routine = is_ordinary and gap.length_ns < ROUTINE_NS
         gap.clues = list({clue.op: clue for clue in [*clues[: CLUES_MAX - 1], began]}.values())
+        for clue in gap.clues:
+            clue.file, clue.logged = self._origins.get(clue.op, (clue.file, clue.logged))
         gap.down = sorted(host for host in reports.down if host != gap.old_leader)
         failures = [
             count - 1 if host == gap.new_leader else count  # the winner's last attempt succeeded
@@ -361,6 +376,7 @@ class ClueIndex:
             for clue in self.around(LeaderGap(gap.since - 2 * NEAR_NS, end, None, group=gap.group))
             if clue.kind in _HINTS and clue.time <= ends.get(clue.kind, end)
             if clue.kind != "warning" or gap.cause in _OWN
+            if not (clue.kind == "warning" and _is_quoted(clue, gap.clues))
             if not (clue.kind == "removed" and clue.peer_name)  # a restart replays old removals
         ]
         signs.sort(key=lambda clue: (_HINTS.index(clue.kind), not (clue.peer or clue.peer_name)))
@@ -402,7 +418,7 @@ class ClueIndex:
             return (clue.peer or clue.host) == (gap.old_leader or clue.host) and _is_removal_for(clue, gap)
         in_time = _stall_covers(clue, gap.since) if clue.kind == "slow-disk" else clue.time <= gap.until + SAME_TIME_NS
         if clue.kind in ("bad-certificate", "peer-unresolved"):
-            total = self._counts.get((clue.host, clue.kind, clue.peer))
+            total = self._counts.get((clue.host, clue.kind, clue.peer, ""))
             is_chronic = gap.old_leader and gap.new_leader and total and total.first.time < gap.since - CHRONIC_NS
             is_near = gap.cause == "lost-quorum" or gap.old_leader in (None, clue.host, clue.peer or gap.old_leader)
             return in_time and is_near and not is_chronic
@@ -419,6 +435,24 @@ class ClueIndex:
             earlier = bisect_left(self._signs, gap.since - REFUSED_NS, key=lambda clue: clue.time)
             signs = [*_closed_for_good(self._signs[max(earlier, first - SCANNED_MAX) : first], signs, gap), *signs]
         return [clue for clue in signs if clue.group in (None, gap.group) or clue.kind in _OF_ONE_STORE]
+
+
+def origin_of(op: Op) -> tuple[str, int | None]:
+    """Returns the values of `Clue.file` and `Clue.logged` for an op. Older histories have neither."""
+    value = as_dict(op.value)
+    file, logged = value.get("file"), value.get("logged_ns")
+    is_time = type(logged) is int and abs(logged) < LOGGED_MAX_NS
+    return file if isinstance(file, str) else "", logged if is_time else None
+
+
+def reason_in(clue: Clue) -> str:
+    """Returns what distinguishes a clue from others of its kind: its line without numbers, or "" if nothing does."""
+    return signature_of(clue.line) if clue.kind in REASON_KINDS else ""
+
+
+def _is_quoted(warning: Clue, clues: list[Clue]) -> bool:
+    """Returns True if a clue has the warning's line. A reader may recognize a warning only by the line after it."""
+    return any(clue.host == warning.host and clue.line.startswith(warning.line) for clue in clues)
 
 
 def _topic_of(clue: Clue) -> str:
@@ -505,7 +539,7 @@ def _causes_for_old_leader(reports: GapReports, signs: list[Clue]) -> Iterator[t
         else [],
     )
     if after and not gap.began_earlier:
-        yield "deposed" if after.deposed_by else "resigned", [_clue_from_state(after)]
+        yield "deposed" if after.deposed_by else "resigned", [*near("renewal-timeout"), _clue_from_state(after)]
     during = [clue for clue in signs if clue.time <= min(gap.until, gap.since + NEAR_NS) + SAME_TIME_NS]
     about_it = [clue for clue in during if clue.peer in (gap.old_leader, None) and clue.host != gap.old_leader]
     timeouts = [clue for clue in about_it if clue.kind in ("leader-timeout", "peer-timeout")]
@@ -579,5 +613,5 @@ def _quotable_line(text: object) -> str:
     if not isinstance(text, str):
         return ""
     record = parse_record(text)
-    message = ": ".join(filter(None, [record.message, text_field(record.fields, ("error", "err"))]))
+    message = ": ".join(filter(None, [record.message, details(record.fields)]))
     return shorten(message if record.time and message else text, LINE_MAX)

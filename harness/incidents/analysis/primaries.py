@@ -161,7 +161,7 @@ class _Outages:
                 gap.until = clue.time
         if clue.kind == "peer-unresolved":
             self.lookups[clue.peer_name or clue.peer].append(clue)
-        elif clue.kind == "transfer":
+        elif clue.kind == "transfer" and not clue.peer_name:  # a line that names the replica is not the request
             self._watches[clue.host][clue.group].request = clue
         elif clue.kind in PRIMARY_KINDS:
             self._follow(self._watches[clue.host][clue.group], clue, clue.peer_name or UNNAMED)

@@ -35,9 +35,16 @@ from pathlib import Path
 
 from onethrone.checker.history import Op, ordered, read
 from onethrone.harness.incidents.analysis.bounds import set_length_bounds
-from onethrone.harness.incidents.analysis.causes import SAME_TIME_NS, ClueIndex, GapReports
+from onethrone.harness.incidents.analysis.causes import (
+    CLUES_MAX,
+    HINTS_MAX,
+    NEAR_NS,
+    SAME_TIME_NS,
+    ClueIndex,
+    GapReports,
+)
 from onethrone.harness.incidents.analysis.primaries import summarize_primaries
-from onethrone.harness.incidents.analysis.summary_file import Flapping, Incident, Leader, LeaderGap
+from onethrone.harness.incidents.analysis.summary_file import Clue, Flapping, Incident, Leader, LeaderGap
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.systems.logs.log_timestamps import SECOND_NS
 from onethrone.harness.timeline.timeline import Timeline
@@ -101,11 +108,30 @@ def summarize_ops(ops: Iterable[Op]) -> Incident:
     incident.gaps.sort(key=lambda gap: gap.since)
     incident.flapping = sorted(_find_flapping(incident.gaps), key=lambda flapping: flapping.since)
     incident.symptoms = signs.counts()
+    incident.unfinished_transfer = _unfinished_transfer(incident, signs) if incident.is_complete else []
     winners = {host for group in groups.values() for host in group.wins}
     led = {leader.host for leader in incident.leaders} | {gap.old_leader for gap in incident.gaps}
     incident.unestablished = [] if incident.is_about_primaries else sorted(winners - led)
     incident.labels = {name: timeline.group_name(name) for name in groups if name is not None}
     return incident
+
+
+def _unfinished_transfer(incident: Incident, signs: ClueIndex) -> list[Clue]:
+    """Returns the lines about the last leadership transfer, unless a gap, a new leader or a failure followed it."""
+    transfers = [clue for clue in signs if clue.kind == "transfer"]
+    if not transfers:
+        return []
+    last = transfers[-1]
+    # A transfer may be logged once it is done, so a gap that ended just before the line counts too.
+    ends = [gap.until + NEAR_NS for gap in incident.gaps if last.group in (None, gap.group)]
+    ends += [clue.time for clue in signs if clue.kind == "failover-failed" and clue.group == last.group]
+    if not incident.is_about_primaries:  # the first primary is only the first one that a line mentions
+        ends += [leader.since for leader in incident.leaders if last.group in (None, leader.group)]
+    if any(end >= last.time for end in ends):
+        return []
+    lines = [clue for clue in transfers if clue.group == last.group and last.time - clue.time <= NEAR_NS]
+    warnings = [clue for clue in signs if clue.kind == "warning" and clue.host == last.host and clue.op > last.op]
+    return [*lines[-CLUES_MAX:], *warnings[:HINTS_MAX]]
 
 
 class _Group:

@@ -57,6 +57,10 @@ class Clue(msgspec.Struct):
     longest_s: float | None = None
     peer_name: str | None = None
     """What the line calls a peer that is no known server."""
+    file: str = ""
+    """The file that has the line. Empty if the history does not say."""
+    logged: int | None = None
+    """The line's own timestamp, if that differs from `time`, for example because its server's clock was corrected."""
 
 
 class LeaderGap(LeaderChange):
@@ -143,6 +147,8 @@ class Incident(msgspec.Struct):
     """Whether the leaders are primaries that the servers watch. They are named by address."""
     placeholders: list[str] = []
     """The addresses that were configured as a primary, never answered, and were replaced."""
+    unfinished_transfer: list[Clue] = []
+    """The lines about the last leadership transfer, if the logs show neither a new leader nor a failure after it."""
     length_ns: Time = 0
     is_complete: bool = True
     """False if there were too many leaders, so that the summary stops early, at `length_ns`."""

@@ -6,6 +6,7 @@ while the other servers kept theirs. Each absence becomes one fault on a server 
     its own log shows                                    fault
     a full disk, a failing one, or a slow sync           disk-full, disk-failing, disk-slow
     a slow, unreachable or failing lock service          slow-store, refuse
+    that it could not renew its lease in time            slow-store
     that it was removed as a member                      remove-member
     a shutdown, and perhaps a start                      stop
     a start with no shutdown before it                   kill; wipe if it started without its data
@@ -323,10 +324,11 @@ class _Logs:
                 _LEASE_FAULTS.get(failure_kind(clue.line), _NO_FAULT) if gap.cause == "store-lost" else _NO_FAULT
             )
             others = ["refuse", "slow-store"] if fault_type == "partition" else []
-            fault_type, others = ("slow-store", ["partition"]) if gap.cause == "store-slow" else (fault_type, others)
+            is_slow = gap.cause == "store-slow" or clue.kind == "renewal-timeout"
+            fault_type, others = ("slow-store", ["partition"]) if is_slow else (fault_type, others)
             if gap.cause == "store-error":
                 fault_type = "refuse"  # requests fail at once, as they did in the incident
-            if gap.cause in ("store-slow", "store-error", "store-lost", "bad-certificate"):
+            if is_slow or gap.cause in ("store-error", "store-lost", "bad-certificate"):
                 since_s, victim = min(gap.since, clue.time) / 1e9, gap.old_leader or host
                 failures = [e for e in own if e.kind.startswith("store-") and e.at_s <= gap.since / 1e9]
                 retried_s = min(RETRY_MAX_S, gap.since / 1e9 - _periods(failures)[-1][0].at_s) if failures else 0

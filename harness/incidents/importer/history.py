@@ -121,6 +121,8 @@ class _Writer:
     def report(self, time: int, event: PendingOp, placed: PlacedPart) -> None:
         """Writes a server's event as an op, and indexes the log line that it came from."""
         server, time = placed.server, max(0, time - self._start_ns)
+        if event.quoted_at is not None and event.quoted_at - self._start_ns != time:
+            event.value["logged_ns"] = event.quoted_at - self._start_ns
         host_time = time + placed.corrections[0][0]
         host_time = self._host_times[server] = max(host_time, self._host_times.get(server, host_time))
         if event.offset >= placed.kept[0] and self._count < INDEXED_MAX:

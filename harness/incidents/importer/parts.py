@@ -14,7 +14,7 @@ The rules:
 5.  Lines that a part repeats in order, as after `kubectl logs >> file`, are read once.
 6.  A writer that is named by its address may have a new address after a restart, as a pod does. It is the same server.
 7.  If a server loses its role or its leader, the last unrecognized warnings before that are kept. So are the first
-    unrecognized warnings while it has no leader.
+    unrecognized warnings while it has no leader, or waits for a leadership transfer.
 8.  If a server loses its leader and immediately sees that leader working, the loss is undone. Only a lock was free.
 9.  Every server may have the same wildcard or loopback address. If a log begins again under such a name, it is
     another server's log.
@@ -29,11 +29,13 @@ from __future__ import annotations
 
 import re
 from array import array
+from bisect import insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -45,6 +47,7 @@ from onethrone.harness.incidents.importer.source_file import SourceFile
 from onethrone.harness.incidents.importer.sources import SourceLog
 from onethrone.harness.systems.logs.log_formats import (
     PRIMARY_KINDS,
+    REASON_KINDS,
     SEEN_AT_WORK,
     SEEN_S,
     LogFormat,
@@ -57,6 +60,7 @@ from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
     is_local_address,
     printable,
+    signature_of,
     trouble_in,
     without_numbers,
 )
@@ -98,6 +102,8 @@ STEPS_MAX = 8
 """Maximum number of times that a part's clock gets a new offset."""
 WARNINGS_MAX, WARNING_NS = 2, 30 * SECOND_NS
 """Maximum number of unrecognized warnings that are kept for a state change, and their maximum age."""
+RECENT_MAX = 200
+"""Number of lines among which a part looks for the line that a report quotes."""
 
 _ALARM = re.compile(
     r"suspect|\bfail|time[d ]*out\b(?![=:])|unreachable|refused|exceeds|is down|\blost\b", re.IGNORECASE
@@ -119,6 +125,15 @@ class PendingOp(msgspec.Struct, array_like=True, gc=False):
     value: dict[str, Any]
     is_uncertain: bool = False
     """Whether its line may be another server's, or may have lost digits."""
+    quoted_at: int | None = None
+    """The time of the line that its value quotes, if it quotes one. This may be an earlier line than its own."""
+
+
+class _Origin(NamedTuple):
+    """The file and the time of a line."""
+
+    file: str
+    at: int
 
 
 _encoder, _decoder = msgspec.json.Encoder(), msgspec.json.Decoder(PendingOp)
@@ -210,9 +225,15 @@ class LogPart:
         self._state: StateReport | None = None
         self._loss: tuple[PendingOp, StateReport | None] | None = None
         """The last state event and the previous report, if that event was the loss of the leader."""
-        self._warnings: deque[tuple[int, str, str]] = deque(maxlen=WARNINGS_MAX)
-        """The time, the message and the line of each."""
+        self._warnings: deque[tuple[str, PendingOp]] = deque(maxlen=WARNINGS_MAX)
+        """The message of each, and the event that it becomes if a state change follows."""
+        self._recent: deque[tuple[str, str, _Origin]] = deque(maxlen=RECENT_MAX)
+        """The start of the text and of the message of the latest lines that have a timestamp."""
+        self._record, self._origin = Record("", ""), _Origin("", self.first)
+        """The current line, and where it comes from."""
         self._gap_warnings: set[str] = set()
+        self._transfer_ns: int | None = None
+        """When a leadership transfer began, unless a state has followed."""
         self._start = -1
         """The offset of its last start."""
         self._own_kinds: set[str] = set()
@@ -230,8 +251,10 @@ class LogPart:
         if self._is_repeated(record, at.wall_ns):
             self.counts[facts][REPEATED] += 1
             return
-        if self.went_back is None and at.wall_ns < self.last - DISORDER_NS:
-            self.went_back = (self.last, at.wall_ns)
+        if at.wall_ns < self.last - DISORDER_NS:
+            self.went_back = self.went_back or (self.last, at.wall_ns)
+            self._warnings.clear()  # their age is unknown now
+        self._record, self._origin = record, _Origin(facts.file.label, at.wall_ns)
         self.last, events, self.program = at.wall_ns, len(self._events), record.program
         self._signs.line(at.wall_ns)
         try:
@@ -250,6 +273,8 @@ class LogPart:
             outcome = UNREADABLE
         if record.time is not None and len(self._events) > events:
             facts.note(record.time)
+        if record.time is not None and record.message:
+            self._recent.append((record.line[:LINE_MAX], record.message[:LINE_MAX], self._origin))
         self.counts[facts][outcome] += 1
         self._buffer_line(record, at.wall_ns)
 
@@ -266,8 +291,8 @@ class LogPart:
     def _note_warning(self, record: Record, at: HostTime, reports: Sequence[object], outcome: str) -> None:
         """Remembers an unrecognized warning, because it may explain the next state change.
 
-        While the server has no leader, the first few warnings become events at once. Otherwise, of consecutive warnings
-        that differ only in their numbers, the last one is kept.
+        While the server has no leader or waits for a transfer, the first few warnings become events at once. Otherwise,
+        of consecutive warnings that differ only in their numbers, the last one is kept.
         """
         is_known = any(isinstance(report, Symptom | StateReport) for report in reports)
         if is_known or record.level == "debug" or not self.log_format.standing_leader:
@@ -275,10 +300,13 @@ class LogPart:
         if record.level in ("warn", "error") or (outcome == UNDERSTOOD and _ALARM.search(record.message, 0, LINE_MAX)):
             message = without_numbers(record.message[:LINE_MAX])
             line = record.line[:LINE_MAX]
-            if self._state is None or self._state.role != "LOOKING":
-                if self._warnings and self._warnings[-1][1] == message:
+            is_transferring = self._transfer_ns is not None and self.last - self._transfer_ns <= WARNING_NS
+            if not is_transferring and (self._state is None or self._state.role != "LOOKING"):
+                if self._warnings and self._warnings[-1][0] == message:
                     self._warnings.pop()
-                self._warnings.append((self.last, message, line))
+                value = {"kind": "warning", "line": line, "file": self._origin.file}
+                event = PendingOp(self.last, at.error_ns, 0, self.size, "symptom", value, quoted_at=self.last)
+                self._warnings.append((message, event))
             elif message not in self._gap_warnings and len(self._gap_warnings) < WARNINGS_MAX:
                 self._gap_warnings.add(message)
                 self._add(at, at, "symptom", {"kind": "warning", "line": line})
@@ -320,7 +348,17 @@ class LogPart:
         self.size += len(line)
         # A flushed event cannot be undone, so buffer more lines while a leader loss may still be undone.
         if len(self._lines) >= (10 * BUFFER_MAX if self._has_just_lost_its_leader() else BUFFER_MAX):
-            self.flush()
+            self.flush(kept=self._events_after_warnings())
+
+    def _events_after_warnings(self) -> int:
+        """Returns how many of the latest events have to stay in memory, so that a warning can still go before them."""
+        while self._warnings:
+            warning = self._warnings[0][1]
+            count = sum(event.offset > warning.offset for event in self._events)
+            if self.last - warning.at <= WARNING_NS and count <= 10 * BUFFER_MAX:
+                return count
+            self._warnings.popleft()
+        return 0
 
     def _has_just_lost_its_leader(self) -> bool:
         """Returns True if the last state was a leader loss that can still be undone."""
@@ -368,12 +406,18 @@ class LogPart:
                 self._promotion = self._state
             fields = {"kind": report.kind, "peer": report.peer, "duration_s": report.duration_s, "group": report.group}
             fields["longest_s"] = report.longest_s
+            if report.kind == "transfer":
+                self._transfer_ns = self.last
+                self._gap_warnings.clear()
             if report.kind == "leader-timeout":
                 self._signs.timed_out(report.peer)
             known = {name: item for name, item in fields.items() if item is not None}
             if report.kind in PRIMARY_KINDS:
                 self._bursts.clear()
-            self._add_or_count(tuple(fields.values()), report.at, at, "symptom", known | {"line": report.line})
+            key = tuple(fields.values())
+            if report.kind in REASON_KINDS:
+                key += (signature_of(report.line),)
+            self._add_or_count(key, report.at, at, "symptom", known | {"line": report.line})
 
     def _may_have_led(self, group: str | None) -> bool:
         """Returns True if a leadership from before the log began can still be discovered in the group."""
@@ -428,7 +472,7 @@ class LogPart:
         self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch
         if (echo := self._bursts.get(("unclear", None, None, None, None))) and self.last - echo.at <= ECHO_NS:
             self._events.remove(echo)
-        self._add_warnings(report, at)
+        self._add_warnings(report)
         before, self._state, self._promotion = self._state, report, None
         self.has_taken_part |= report.role == "FOLLOWING" or (report.role == "LEADING" and report.epoch is not None)
         event = self._add(report.at, at, "state", value | self._signs.report(report, self.last))
@@ -440,12 +484,9 @@ class LogPart:
         self.state_times.append(event.at)
         self._bursts.clear()
 
-    def _add_warnings(self, state: StateReport, at: HostTime) -> None:
-        """Records the recent unrecognized warnings as events, if this state changes the role or leader.
-
-        The warnings get the time of this state, because events must stay in order.
-        """
-        before = self._state
+    def _add_warnings(self, state: StateReport) -> None:
+        """Inserts the recent unrecognized warnings among the events, if this state changes the role or leader."""
+        before, self._transfer_ns = self._state, None
         if state.role != "LOOKING":
             self._gap_warnings.clear()
         if before:
@@ -453,9 +494,11 @@ class LogPart:
         else:
             has_changed = state.role != "FOLLOWING"
         if has_changed:
-            for logged_ns, _, line in self._warnings:
-                if self.last - logged_ns <= WARNING_NS and not self.is_starting:
-                    self._add(state.at, at, "symptom", {"kind": "warning", "line": line})
+            for _, warning in self._warnings:
+                if self.last - warning.at <= WARNING_NS and not self.is_starting:
+                    warning.steps = self._count_in_stretch(self.last)
+                    self.stretches[-1].first = min(self.stretches[-1].first, warning.at)
+                    insort(self._events, warning, key=lambda event: event.offset)
             self._warnings.clear()
 
     def _members(self, group: str | None) -> dict[str, None]:
@@ -475,27 +518,49 @@ class LogPart:
             self._bursts[key] = self._add(at, line_at, f, value)
 
     def _add(self, at: HostTime, line_at: HostTime, f: str, value: dict[str, Any]) -> PendingOp:
-        """Appends and returns an event, starting a new stretch if the clock stepped back."""
-        ns, stretches = self.last if at.wall_ns is None else at.wall_ns, self.stretches
+        """Appends and returns an event. If it quotes a line, it also gets that line's file and time."""
+        ns = self.last if at.wall_ns is None else at.wall_ns
+        event = PendingOp(ns, max(at.error_ns, line_at.error_ns), self._count_in_stretch(ns), self.size, f, value)
+        origin = self._origin_of(str(value.get("reason" if f == "state" else "line") or ""))
+        if origin is None and f == "state":  # the reader gave no reason, or one in its own words
+            value["reason"] = self._record.line[:LINE_MAX] if self._record.fields else self._record.message[:LINE_MAX]
+        if f == "state" or value.get("line"):
+            value["file"], event.quoted_at = origin or self._origin
+        self._events.append(event)
+        return event
+
+    def _count_in_stretch(self, ns: int) -> int:
+        """Counts an event at this time, and returns the index of its stretch, a new one if the clock stepped back."""
+        stretches = self.stretches
         if not stretches or (ns < stretches[-1].last - DISORDER_NS and len(stretches) <= STEPS_MAX):
             stretches.append(Stretch(ns, ns))
         stretches[-1].last = max(stretches[-1].last, ns)
         stretches[-1].events += 1
-        event = PendingOp(ns, max(at.error_ns, line_at.error_ns), len(stretches) - 1, self.size, f, value)
-        self._events.append(event)
-        return event
+        return len(stretches) - 1
+
+    def _origin_of(self, quote: str) -> _Origin | None:
+        """Returns the origin of the latest line with this quote, or None. A reader may quote an earlier line."""
+        if not quote:
+            return None
+        current = (self._record.line, self._record.message, self._origin)
+        for line, message, origin in chain([current], reversed(self._recent)):
+            if quote in line or (message and (quote in message or quote.startswith(message))):
+                return origin
+        return None
 
     @property
     def lines_path(self) -> Path:
         """The file that holds the part's lines after `flush`."""
         return self.spool.with_suffix(".log")
 
-    def flush(self) -> None:
-        """Appends the buffered lines and events to the part's files. Raises OSError."""
+    def flush(self, kept: int = 0) -> None:
+        """Appends the buffered lines and events to the part's files, except the last `kept` events. Raises OSError."""
+        written = len(self._events) - kept
         with self.lines_path.open("ab") as lines, self.spool.open("ab") as events:
             lines.write(b"".join(self._lines))
-            events.write(_encoder.encode_lines(self._events))
-        self._lines, self._events, self._bursts, self._win, self._loss = [], [], {}, None, None
+            events.write(_encoder.encode_lines(self._events[:written]))
+        del self._events[:written]
+        self._lines, self._bursts, self._win, self._loss = [], {}, None, None
 
     def events(self) -> Iterator[PendingOp]:
         """Yields the flushed events in line order. No file stays open between two events."""

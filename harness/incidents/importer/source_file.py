@@ -82,6 +82,7 @@ class SourceFile:
 
     Attributes:
         path: The path as the user gave it, or "standard input".
+        label: What a quote calls the file: its base name, or its path if another file has that base name.
         name: The server's name from `NAME=FILE`, or "".
         notes: What is unusual about the file, as phrases.
         stats: What the last call of `records` has read so far.
@@ -96,6 +97,7 @@ class SourceFile:
         self, path: str, name: str, spool: Spool, span: range, allowance: ExpansionBudget, *, is_spooled: bool
     ) -> None:
         self.path, self.name = path, name
+        self.label = path
         self.notes: list[str] = []
         self.stats = ReadStats()
         self.first: Timestamp | None = None

@@ -108,6 +108,7 @@ def open_sources(arguments: Sequence[str]) -> Iterator[Sources]:
         position = {file: index for index, file in enumerate(files)}
         logs.sort(key=lambda log: min(position[file] for file in log.files))
         _choose_stems(logs)
+        _choose_labels(files)
         yield Sources(logs, skipped)
 
 
@@ -343,6 +344,14 @@ def _in_sequence(group: list[SourceLog]) -> list[SourceLog]:
     if any(span(earlier)[1] > span(later)[0] + ROTATION_OVERLAP_NS for earlier, later in pairwise(ordered)):
         return group
     return [SourceLog([file for log in ordered for file in log.files], group[0].name)]
+
+
+def _choose_labels(files: list[SourceFile]) -> None:
+    """Gives each file a `label` that no other file has, and that JSON can hold."""
+    uses = Counter(os.path.basename(file.path) for file in files)
+    for file in files:
+        name = os.path.basename(file.path)
+        file.label = (name if uses[name] == 1 else file.path).encode(errors="replace").decode()
 
 
 def _choose_stems(logs: list[SourceLog]) -> None:

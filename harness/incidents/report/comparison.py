@@ -175,7 +175,10 @@ def _cause_and_length(
     fault_type = blamed.type if blamed else ""
     causes = {fault_type} if fault_type in _TROUBLES else {change.cause, fault_type}
     causes |= {fault.type for fault in faults if fault.type == "dns" and _overlaps(fault, change)}
-    if causes.intersection(_ALIKE.get(gap.cause, (gap.cause,))) <= set(_DEAD if gap.kept_running else ()):
+    alike = _ALIKE.get(gap.cause, (gap.cause,))
+    if any(clue.kind == "renewal-timeout" for clue in gap.clues[:1]):
+        alike = _ALIKE["store-lost"]  # the line is the same however the lock service failed
+    if causes.intersection(alike) <= set(_DEAD if gap.kept_running else ()):
         cause = f"{change.cause}{f' ({fault_type})' if fault_type else ''}"
         theirs = "is not shown in the logs" if gap.cause == "unknown" else f"was {gap.cause}"
         yield visible(f"the incident's cause {theirs}, while this run's cause was {cause}")

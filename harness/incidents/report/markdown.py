@@ -49,12 +49,12 @@ def _paragraphs(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[st
 
 def _changes(table: ChangeTable, clock: WallClock) -> Iterator[str]:
     """Yields the heading and the table of leader changes, or nothing if there were no changes."""
-    lines = ["| time | without a leader | cause | next leader |", "|---|---|---|---|"]
+    lines = ["| time | without a leader | guessed cause | next leader |", "|---|---|---|---|"]
     for row in table.rows:
         cells = [
             f"{clock.time(row.span[0])} {row.group}",
             f"{row.durations[-1].text} {row.durations[-1].note}",
-            " ".join([row.why, *(f'{quote.host} logged "{quote.text}"' for quote in row.quotes[:1])]),
+            " ".join([row.why, *(f'{quote.host}: "{quote.text}"' for quote in row.quotes[:1])]),
             ", ".join([(row.leader or "nobody") + row.grant, *row.notes]),
         ]
         lines.append(f"| {' | '.join(map(text, cells))} |")

@@ -8,16 +8,13 @@ from pathlib import Path
 from onethrone.checker.history import read
 from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.incidents.analysis.causes import ROOTS
-from onethrone.harness.incidents.analysis.summary_file import Incident, LeaderGap
+from onethrone.harness.incidents.analysis.causes import ROOTS, origin_of, reason_in
+from onethrone.harness.incidents.analysis.summary_file import Clue, Incident, LeaderGap
 from onethrone.harness.incidents.report.view import IncidentView, incident_view
-from onethrone.harness.incidents.report.wall_clock import WallClock
 from onethrone.harness.incidents.report.wording import QUOTE_MAX, gap_length, notable_gap
-from onethrone.harness.report.changes.table import ChangeTable
 from onethrone.harness.report.formatting import thousands, truncate, visible
 from onethrone.harness.report.next_steps import steps_after_import
 from onethrone.harness.results.rerun import report_path
-from onethrone.harness.systems.logs.log_parsing import shorten
 from onethrone.harness.terminal.printing import colored, with_rows
 
 ROWS_MAX = 16
@@ -36,49 +33,58 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
     gap, report, is_failed = notable_gap(view.incident), report_path(path), verdict.valid is False
     gap = gap if gap and not (gap.is_routine and gap.new_leader) else None
     files = plural(sum(bool(file.servers) for file in view.files), "file")
-    caveat = _main_caveat(view, verdict)
+    caveat, others = _main_caveat(view, verdict), _other_gaps(gap, view.incident)
+    headline, unfinished = view.verdict_text if is_failed else view.headline, view.wording.unfinished_transfer()
     rows = {
         "Evidence": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
-        "Cause": [*_cause_lines(gap, view)] if gap else [],
-        "Also": [*_other_lines(gap, view)],
+        "Also": ["" if unfinished == headline else unfinished, view.wording.placeholders()],
+        "Log lines": _log_lines(gap, others, view),
+        "Guess": [*_guesses(gap, others, view)],
         "Logs": [f"{files} (system: {view.system}), {view.span}"],
         "Caveat": [caveat],
         "Verdict": [] if is_failed else ["INCONCLUSIVE: logs alone cannot prove that a cluster is correct."],
         "Report": [str(report)] if report.is_file() else [],
         "Next": [steps_after_import(path)[0].command],
     }
-    return with_rows(colored(view.verdict_text if is_failed else view.headline, verdict.valid), rows.items()) + "\n"
+    return with_rows(colored(headline, verdict.valid), rows.items()) + "\n"
 
 
-def _cause_lines(gap: LeaderGap, view: IncidentView) -> Iterator[str]:
-    """Yields the cause of a gap, followed by the server's own log line if that line is an error."""
-    yield view.wording.cause(gap)
-    clue = next((clue for clue in gap.clues if clue.kind != "silence"), None)  # a silence has no line
-    if clue and clue.line and clue.kind in {*ROOTS, *_SERIOUS, "lock-lost"}:
-        yield _quote(clue.host, clue.line)
-
-
-def _other_lines(main: LeaderGap | None, view: IncidentView) -> Iterator[str]:
-    """Yields the "Also" lines: hints about the main gap, the longest gap of each cause, and serious errors."""
-    wording, gaps = view.wording, sorted(view.incident.gaps, key=lambda gap: gap.weight_ns)
-    clues = (
-        [hint for hint in main.hints if hint.kind != "peer-suspected" or not (hint.peer or hint.peer_name)]
-        if main
-        else []
-    )
+def _other_gaps(main: LeaderGap | None, incident: Incident) -> list[LeaderGap]:
+    """Returns the longest gap of each cause, other than the main gap, in chronological order."""
+    gaps = sorted(incident.gaps, key=lambda gap: gap.weight_ns)
     others = [gap for gap in gaps if gap is not main and gap.old_leader and not gap.is_routine]
     longest = [*{gap.cause: gap for gap in others}.values()]
     longest.sort(key=lambda gap: (gap.cause in ("unknown", main and main.cause), -gap.weight_ns))
-    shown = longest[:BRIEF_MAX]
+    return sorted(longest[:BRIEF_MAX], key=lambda gap: gap.since)
+
+
+def _log_lines(main: LeaderGap | None, others: list[LeaderGap], view: IncidentView) -> list[str]:
+    """Returns the quotes of the brief text: the lines behind each guess, the main gap's hints, and serious errors."""
+    clues = list(view.incident.unfinished_transfer)
+    for gap in filter(None, [main, *others]):
+        clues += [clue for clue in gap.clues if clue.line][:1]
     if main:
-        shown.append(main)
-    kinds = {clue.kind for clue in (*clues, *(clue for gap in shown for clue in gap.clues))}
-    serious = [total.first for total in view.incident.symptoms if total.first.kind in _SERIOUS]
-    clues += [*{clue.kind: clue for clue in reversed(serious) if clue.kind not in kinds}.values()][:BRIEF_MAX]
-    rows = [(clue.time, wording.clue(clue)) for clue in clues]
-    rows += [(gap.since, f"no leader for {gap_length(gap)}. {wording.cause(gap)}") for gap in longest[:BRIEF_MAX]]
-    yield from (f"{view.clock.second(time)} {text}" for time, text in sorted(rows))
-    yield from filter(None, [wording.placeholders()])
+        clues += main.hints
+    symptoms = [total.first for total in view.incident.symptoms]
+    errors = [clue for clue in symptoms if clue.kind in _SERIOUS or (clue.kind == "transfer" and main is None)]
+    # A client first logs each attempt that failed, and then what that means. So the last line counts as much.
+    ends = {clue.kind: clue for clue in reversed(errors)}, {clue.kind: clue for clue in errors}
+    seen = {(clue.kind, reason_in(clue)) for clue in clues}
+    limit = len(clues) + BRIEF_MAX
+    for clue in (*ends[0].values(), *ends[1].values()):
+        if (clue.kind, reason_in(clue)) not in seen and len(clues) < limit:
+            seen.add((clue.kind, reason_in(clue)))
+            clues.append(clue)
+    clues.sort(key=lambda clue: (clue.time, clue.op))
+    return list(dict.fromkeys(f"{view.clock.second(clue.time)} {view.wording.clue(clue)}" for clue in clues))
+
+
+def _guesses(main: LeaderGap | None, others: list[LeaderGap], view: IncidentView) -> Iterator[str]:
+    """Yields the guessed cause of the main gap, and then the time, length and guessed cause of each other gap."""
+    if main:
+        yield view.wording.cause(main)
+    for gap in others:
+        yield f"{view.clock.second(gap.since)} no leader for {gap_length(gap)}. {view.wording.cause(gap)}"
 
 
 def _main_caveat(view: IncidentView, verdict: Verdict) -> str:
@@ -91,7 +97,10 @@ def _main_caveat(view: IncidentView, verdict: Verdict) -> str:
     if not view.incident.is_complete:
         problems.append("The logs contain too many elections. Use --since to see the later ones.")
     problems += caveats(verdict)
-    problems += [view.wording.clue(total.first) for total in view.incident.symptoms if total.first.kind == "unclear"]
+    for clue in (total.first for total in view.incident.symptoms if total.first.kind == "unclear"):
+        problems.append(
+            f"Onethrone cannot interpret this line: {view.clock.second(clue.time)} {view.wording.clue(clue)}"
+        )
     problems += [f"{file.path}: {note}" for file in files if file.servers for note in file.notes]
     are_times_unsure = any(file.year == "assumed" for file in files) or any(clock.steps for clock in clocks)
     problems += [*view.assumptions, view.unlogged] if are_times_unsure else [view.unlogged, *view.assumptions]
@@ -144,19 +153,22 @@ def proof_lines(path: Path, verdict: Verdict, view: IncidentView) -> Iterator[st
         return
     for op in read(path):
         if op.index in indexes and isinstance(op.value, dict):
-            quote = _quote(str(op.process), str(op.value.get("reason", "")))
-            yield f"{view.clock.time(op.time)}  {quote} (op {op.index})"
+            clue = Clue(str(op.process), op.time, op.index, str(op.value.get("role")), str(op.value.get("reason", "")))
+            clue.file, clue.logged = origin_of(op)
+            yield f"{view.clock.time(op.time)}  {view.wording.clue(clue)} (op {op.index})"
 
 
-def _change_lines(changes: ChangeTable, clock: WallClock) -> Iterator[str]:
-    """Yields lines for each gap, with its cause and its most informative quotes, and for each leader."""
-    for row in changes.rows:
+def _change_lines(view: IncidentView) -> Iterator[str]:
+    """Yields lines for each gap, with its most informative quotes and its guessed cause, and for each leader."""
+    clock = view.clock
+    for row in view.changes.rows:
         group, at, length = f"{row.group}: " if row.group else "", clock.time(row.change.since), row.durations[-1]
-        if length.text:
-            yield f"{at}  {group}no leader for {' '.join(filter(None, [length.text, length.note]))}. {row.why}"
-            hints = {hint.op for hint in row.change.hints} if isinstance(row.change, LeaderGap) else set()
-            quotes = [quote for quote in row.quotes if quote is row.quotes[0] or quote.op in hints]
-            yield from (f"{'':{len(at)}}    {_quote(quote.host, quote.text)}" for quote in quotes)
+        if isinstance(gap := row.change, LeaderGap):
+            yield f"{at}  {group}no leader for {' '.join(filter(None, [length.text, length.note]))}."
+            first = [clue for clue in gap.clues if clue.line and gap.cause != "start"][:1]
+            for clue in sorted([*first, *gap.hints], key=lambda clue: clue.time):
+                yield f"{'':{len(at)}}    {clock.time(clue.time)} {view.wording.clue(clue)}"
+            yield f"{'':{len(at)}}    Guess: {row.why}"
         if row.leader:
             yield f"{clock.time(row.change.until)}  {group}{', '.join([row.leader + row.grant, *row.notes])}"
         if row.steps:
@@ -166,7 +178,7 @@ def _change_lines(changes: ChangeTable, clock: WallClock) -> Iterator[str]:
 def _leader_lines(view: IncidentView) -> Iterator[str]:
     """Yields the leadership history, followed by notes on how gaps are measured and on omitted gaps."""
     changes = view.changes
-    yield from _change_lines(changes, view.clock)
+    yield from _change_lines(view)
     if any(gap.old_leader and gap.began_earlier and not gap.is_routine for gap in view.incident.gaps):
         yield (
             "A leaderless period is measured from the first log line that shows it. The leader may have failed up to "
@@ -181,11 +193,11 @@ def _leader_lines(view: IncidentView) -> Iterator[str]:
 
 def symptom_lines(view: IncidentView, verdict: Verdict) -> Iterator[str]:
     """Yields a line for each symptom and each logged error, at the time of its first occurrence."""
-    rows = [(row.first.time, row.text + (f" ({row.times} times)" if row.times > 1 else "")) for row in view.symptoms]
+    rows = [(row.first.time, row.text + (f" (first of {row.times})" if row.times > 1 else "")) for row in view.symptoms]
     quoted = {(row.first.host, row.first.time) for row in view.symptoms if row.first.kind in ROOTS}
     errors = [error for error in verdict.reported_errors if (error.hosts[0], error.time) not in quoted][:ROWS_MAX]
     rows += [(e.time, visible(f"{', '.join(e.hosts)}: {truncate(e.description, QUOTE_MAX)}")) for e in errors]
-    yield from (f"{view.clock.time(time)}  {text}" for time, text in sorted(rows))
+    yield from (f"{view.clock.time(time)}  {text}" for time, text in sorted(set(rows)))
     if ROWS_MAX in (len(view.symptoms), len(errors)):
         yield "See the report for the rest."
 
@@ -206,8 +218,3 @@ def table(rows: Sequence[Sequence[str]]) -> list[str]:
 def _titled(title: str, lines: list[str]) -> list[str]:
     """Returns the title followed by the indented lines, or an empty list if there are no lines."""
     return [title, *(f"  {line}" for line in lines)] if lines else []
-
-
-def _quote(host: str, line: str) -> str:
-    """Returns `host: "line"`, shortened and safe to print."""
-    return visible(f'{host}: "{shorten(" ".join(line.split()), QUOTE_MAX)}"')

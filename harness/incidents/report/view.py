@@ -40,6 +40,8 @@ class SymptomRow(NamedTuple):
     """All occurrences of one symptom."""
 
     text: str
+    origin: str
+    """The file and the server of the first line."""
     times: int
     first: Clue
     last_time: int
@@ -107,6 +109,8 @@ def incident_view(
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
     details = [wording.details()]
+    if wording.unfinished_transfer() != headline:
+        details.append(wording.unfinished_transfer())
     if not incident.is_complete:
         details.append(
             f"The logs contain too many elections, so this summary stops at {clock.second(incident.length_ns)}. "
@@ -159,7 +163,7 @@ def _table(
     def row(change: LeaderChange) -> ChangeRow:
         group = visible(incident.labels.get(change.group or "", ""))
         row = ChangeRow(change, (change.since, change.until), "", [], [DurationCell("")], "", group=group)
-        row = _with_gap(row, change, wording, run) if isinstance(change, LeaderGap) else row
+        row = _with_gap(row, change, wording, run, clock) if isinstance(change, LeaderGap) else row
         if own := leaders.get(change.new_op):
             notes = _how_it_led(own, run, clock)
             row = row._replace(leader=wording.leader(own), notes=notes, steps=_election_steps_text(own, clock))
@@ -177,7 +181,7 @@ def _table(
         "Leadership history",
         "leaderless period",
         flapping if changes else [quiet],
-        [f"Why there was no {leader}", "Duration", f"Next {leader}"],
+        ["Guessed cause", "Duration", f"Next {leader}"],
         [row(change) for change in most_important(changes, importance, rows_max)],
         len(changes),
         no_cause=f"The logs show no leaderless period before this {leader}.",
@@ -187,7 +191,7 @@ def _table(
     )
 
 
-def _with_gap(row: ChangeRow, gap: LeaderGap, wording: Wording, run: RunOp) -> ChangeRow:
+def _with_gap(row: ChangeRow, gap: LeaderGap, wording: Wording, run: RunOp, clock: WallClock) -> ChangeRow:
     """Returns the row with the gap's cause, quotes and length, and with a note on how the gap ended."""
     assert run.imported is not None
     if gap.new_leader:
@@ -198,7 +202,9 @@ def _with_gap(row: ChangeRow, gap: LeaderGap, wording: Wording, run: RunOp) -> C
         leader, notes = "", ["as far as the logs show" if gap.fades_out else "until the end of the logs"]
     bounds = "" if gap.is_routine or not gap_bounds(gap) else f"({gap_bounds(gap)})"
     length = DurationCell(gap_length(gap), " ".join(filter(None, [_uncertainty(gap, run.imported), bounds])))
-    return row._replace(why=wording.cause(gap), quotes=_quotes(gap), durations=[length], leader=leader, notes=notes)
+    return row._replace(
+        why=wording.cause(gap), quotes=_quotes(gap, wording, clock), durations=[length], leader=leader, notes=notes
+    )
 
 
 def _election_steps_text(leader: Leader, clock: WallClock) -> str:
@@ -208,12 +214,16 @@ def _election_steps_text(leader: Leader, clock: WallClock) -> str:
     return visible("; ".join(steps + joins[:4]))
 
 
-def _quotes(gap: LeaderGap) -> list[Quote]:
+def _quotes(gap: LeaderGap, wording: Wording, clock: WallClock) -> list[Quote]:
     """Returns the log lines to quote for a gap: each server's most informative line, and then the hints."""
-    by_host: dict[str, Quote] = {}
-    for clue in (_printable(clue) for clue in gap.clues if clue.line and gap.cause != "start"):
-        by_host.setdefault(clue.host, Quote(clue.host, clue.line, clue.op))
-    return [*by_host.values(), *(Quote(hint.host, hint.line, hint.op) for hint in map(_printable, gap.hints))]
+    by_host: dict[str, Clue] = {}
+    for clue in gap.clues:
+        if clue.line and gap.cause != "start":
+            by_host.setdefault(clue.host, clue)
+    return [
+        Quote(f"{clock.time(clue.time)} {wording.origin(clue)}", _printable(clue).line, clue.op)
+        for clue in (*by_host.values(), *gap.hints)
+    ]
 
 
 def _how_it_led(leader: Leader, run: RunOp, clock: WallClock) -> list[str]:
@@ -241,8 +251,10 @@ def _explanation(gap: LeaderGap, incident: Incident, wording: Wording) -> Explan
     """Returns the "What happened" section for a gap: its cause, its events, and the time span to show."""
 
     def step(clue: Clue) -> str:
-        is_fall = clue.kind == "LOOKING" and clue.host == gap.old_leader
-        return visible(f"{clue.host} loses leadership.") if is_fall else f"{wording.clue(clue)}."
+        quote = wording.clue(clue) if clue.line else ""
+        if clue.kind == "LOOKING" and clue.host == gap.old_leader:
+            return visible(f"{clue.host} loses leadership. {quote}".strip())
+        return quote or f"{wording.clue(clue)}."
 
     lines = [ExplanationLine(clue.time, step(clue), clue.op, clue.host) for clue in (*gap.clues, *gap.hints)]
     leader = next((own for own in incident.leaders if own.op == gap.new_op), None)
@@ -279,7 +291,10 @@ def _symptom_rows(incident: Incident, wording: Wording, near: int, rows_max: int
     totals = [t for t in totals if t.first.kind != "no-data" or t.last_time > first_led]
     totals = sorted(totals, key=distance)[:rows_max]
     totals.sort(key=lambda t: t.first.time)
-    return [SymptomRow(wording.clue(t.first, t.count), t.count, _printable(t.first), t.last_time) for t in totals]
+    return [
+        SymptomRow(wording.clue(t.first, t.count), wording.origin(t.first), t.count, _printable(t.first), t.last_time)
+        for t in totals
+    ]
 
 
 def _printable(clue: Clue) -> Clue:

@@ -26,50 +26,15 @@ WORDS = ("", "at least ", "at most ", "about ", "an unknown time")
 SIGNS = ("", "≥ ", "≤ ", "≈ ", "unknown")
 """Short forms of `WORDS`, for a number in large type."""
 
-_CLUES = {
-    "peer-refused": "{host} cannot connect to {peer}",
-    "peer-closed": "{host} loses its connection to {peer}",
-    "peer-timeout": "{host} times out waiting for {peer}",
-    "peer-unresolved": "{host} cannot resolve the address of {peer}",
-    "peer-lost": "{host} loses contact with {peer}",
-    "peer-suspected": "{host} suspects that {peer} has failed",
-    "peer-back": "{host} can reach {peer}",
-    "leader-timeout": "{host} times out waiting for its {leader}",
-    "lost-quorum": "{host} has no quorum",
-    "stall": "{host} stalls",
+_UNQUOTED = {
     "silence": "{host} has logged nothing",
-    "slow-disk": "{host} is blocked on disk I/O",
-    "disk-full": '{host} runs out of disk space: "{line}"',
-    "disk-failed": '{host} reports a disk error: "{line}"',
-    "bad-certificate": '{host} reports a certificate error: "{line}"',
-    "removed": "{host} logs that {removed} was removed from the cluster",
-    "failure": '{host} logs an error: "{line}"',
-    "fatal": '{host} crashes: "{line}"',
-    "store-slow": "{host} times out waiting for the lock service",
-    "store-denied": '{host} is denied access to the lock service: "{line}"',
-    "transfer": "{host} takes part in a leadership transfer",
-    "higher-epoch": "{host} sees a higher {epoch}",
-    "resigns": '{host} steps down: "{line}"',
-    "store-lost": "{host} cannot reach one of the lock service's servers",
-    "store-error": '{host} gets an error from the lock service: "{line}"',
-    "lock-lost": '{host} finds that it has lost its lock or lease: "{line}"',
-    "pre-vote-failed": "{host} fails to win a pre-vote",
-    "promoting": "{host} holds the lock, but is still being promoted",
-    "no-data": "{host} starts with no data",
-    "led-before": "{host} was already {leader} when its log begins",
-    "primary-down": "{host} reports that {primary} is down",
-    "primary-confirmed": "{host} learns that a quorum agrees that {primary} is down",
-    "primary-back": "{host} can reach {primary} again",
-    "failover": "{host} switches to {primary}",
-    "failover-failed": '{host} aborts a failover: "{line}"',
-    "unclear": '{host} logs a line that Onethrone cannot interpret: "{line}"',
-    "warning": '{host} logs "{line}"',
     "starting": "{host} starts",
     "down": "{host} shuts down",
     "LOOKING": "{host} has no {leader}",
     "FOLLOWING": "{host} starts following another {leader}",
     "LEADING": "{host} wins an election",
 }
+"""The wording of the clues that may have no line to quote."""
 
 
 def notable_gap(incident: Incident) -> LeaderGap | None:
@@ -149,6 +114,8 @@ class Wording:
             return self.flapping(flapping)
         if gap and not (gap.is_routine and gap.new_leader):
             return self._group_sentence(gap.group, self._gap_headline(gap))
+        if incident.unfinished_transfer:
+            return self.unfinished_transfer()
         led = [total for total in incident.symptoms if total.first.kind == "led-before"]
         if led and not incident.leaders:
             seen = f"{led[-1].first.host} was last seen as {leader} at {self._clock.second(led[-1].last_time)}"
@@ -156,6 +123,17 @@ class Wording:
         if not incident.leaders:
             return f"The logs show no confirmed {leader}."
         return self._leaders_headline()
+
+    def unfinished_transfer(self) -> str:
+        """Returns a sentence about a leadership transfer whose end is not in the logs, or "" if there is none."""
+        clues = self._incident.unfinished_transfer
+        if not clues:
+            return ""
+        what = "a manual failover" if self._incident.is_about_primaries else "a leadership transfer"
+        if target := next(filter(None, (clue.peer or clue.peer_name for clue in reversed(clues))), None):
+            what += f" to {target}"
+        clause = f"{what} began at {self._clock.second(clues[0].time)}, but the logs end without showing it finish"
+        return self._group_sentence(clues[0].group, clause)
 
     def _leaders_headline(self) -> str:
         """Returns the headline for logs that show leaders but no notable gap."""
@@ -290,7 +268,7 @@ class Wording:
         return visible(leader.host + ("" if leader.epoch is None else f" ({self._words.epoch} {leader.epoch})"))
 
     def cause(self, gap: LeaderGap) -> str:
-        """Returns sentences that say why there was no leader, and what prolonged the gap."""
+        """Returns a guess at why there was no leader, and what prolonged the gap. Label it as a guess."""
         return visible(" ".join([*self._cause(gap), *self._circumstances(gap)]))
 
     def _cause(self, gap: LeaderGap) -> Iterator[str]:
@@ -307,6 +285,8 @@ class Wording:
                 else "then could not renew its lock"
             )
             yield f"{clue.host} logged nothing{_duration_suffix(clue)}, and {sequel}."
+        elif clue.kind == "renewal-timeout":
+            yield f"{clue.host} could not renew its lease in time."
         elif clue.kind == "removed":
             yield f"{clue.peer or clue.host} was removed from the cluster."
         elif gap.cause == "unknown" and gap.old_leader is None:
@@ -344,16 +324,30 @@ class Wording:
             )
 
     def clue(self, clue: Clue, times: int = 1) -> str:
-        """Returns a clause that describes a clue, such as "n3 stalls for 4.2 s".
+        """Returns a clue's line in quotes after its file, or a clause such as "n3 starts" if it has no line.
 
         If the clue occurred several `times`, its duration is worded as a maximum.
         """
-        template = _CLUES.get(clue.kind, "{host} logs a problem")
-        peer, line = clue.peer or clue.peer_name, shorten(clue.line, QUOTE_MAX)
-        names = {"host": clue.host, "peer": peer or "another server", "removed": peer or clue.host}
-        names["primary"] = peer or "a primary"
-        text = template.format(epoch=self._words.epoch, leader=self._words.leader, line=line, **names)
-        return visible(text + _duration_suffix(clue, "up to " if times > 1 else ""))
+        lasted = _duration_suffix(clue, "up to " if times > 1 else "")
+        if not clue.line:
+            template = _UNQUOTED.get(clue.kind, "{host} logs a problem")
+            return visible(template.format(host=clue.host, leader=self._words.leader) + lasted)
+        line, notes = shorten(" ".join(clue.line.split()), QUOTE_MAX), []
+        if clue.peer and clue.peer not in line:  # the line has only an ID or an address
+            notes.append(f"about {clue.peer}")
+        if lasted and clue.kind in ("stall", "slow-disk"):  # the duration may be in a field that is not quoted
+            notes.append(lasted.strip())
+        note = f" ({', '.join(notes)})" if notes else ""
+        return visible(f'{self.origin(clue)}: "{line}"{note}')
+
+    def origin(self, clue: Clue) -> str:
+        """Returns where a clue's line is: its file, its server unless the file has that name, and any other time."""
+        text = clue.host
+        if clue.file:
+            text = clue.file if clue.file.startswith(f"{clue.host}.") else f"{clue.host} in {clue.file}"
+        if clue.logged is not None and self._clock.second(clue.logged) != self._clock.second(clue.time):
+            text += f", logged at {self._clock.second(clue.logged)}"
+        return visible(text)
 
 
 def _duration_suffix(clue: Clue, bound: str = "") -> str:

@@ -106,6 +106,7 @@ SymptomKind = Literal[
     "store-error",
     "store-lost",
     "lock-lost",
+    "renewal-timeout",
     "promoting",
     "pre-vote-failed",
     "no-data",
@@ -133,6 +134,8 @@ STORES = {"client-go": "kubernetes"}
 """
 STORE_KINDS = ("store-denied", "store-slow", "store-error", "store-lost")
 """The symptoms of a failed request to the lock service. `lock-lost` is not one, because the request worked."""
+REASON_KINDS = (*STORE_KINDS, "failure", "fatal", "failover-failed")
+"""The symptoms whose lines give many different reasons, so that one line cannot stand for the others."""
 HINT_KINDS = ("peer-suspected", "pre-vote-failed", "warning")
 """The symptoms that are shown next to a leaderless gap, but do not affect its cause or the guessed faults."""
 CLOSED_KINDS = ("peer-closed", "peer-refused")

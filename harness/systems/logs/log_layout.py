@@ -389,6 +389,17 @@ def _json_message(fields: dict[str, Any]) -> str:
     return " ".join([*texts, *others])
 
 
+def details(fields: Mapping[str, Any]) -> str:
+    """Returns the fields that add to a line's message, as name=value. The error comes last, where a quote keeps it.
+
+    >>> details({"level": "warn", "msg": "lost a peer", "error": "EOF", "peer": "n2"})
+    'peer=n2 error=EOF'
+    """
+    usual = {*_PREFIX_FIELDS, *_MESSAGE_FIELDS, *TIME_FIELDS, *_LEVEL_FIELDS, *_THREAD_FIELDS, *_LOGGER_FIELDS}
+    names = sorted((name for name in fields if name not in usual), key=lambda name: name in ("error", "err"))
+    return " ".join(f"{name}={_compact(fields[name])}" for name in names)
+
+
 def _compact(value: Any) -> str:
     """Returns a string unchanged, and any other value as compact JSON."""
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()

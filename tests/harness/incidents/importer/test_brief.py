@@ -68,7 +68,7 @@ def test_many_gaps_take_few_lines_and_keep_each_cause(tmp_path: Path) -> None:
             f"{minute + 4:02}:59 failed to renew lease ns/x: timed out",
         ]
     text = imported(tmp_path, a=log("klog", *lines)).text
-    assert (len(text.splitlines()) <= 10, "denied a access" in text, "service timed out" in text) == (True,) * 3
+    assert (len(text.splitlines()) <= 12, "denied a access" in text, "service timed out" in text) == (True,) * 3
 
 
 def test_a_file_that_was_not_read_is_the_main_caveat(tmp_path: Path) -> None:

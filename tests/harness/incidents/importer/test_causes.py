@@ -111,7 +111,7 @@ def test_every_reader_shows_a_full_disk(system: str, tmp_path: Path) -> None:
         ("client-go", LOCK + "dial tcp 192.0.2.1:443: connect: connection refused", "store-lost", ["refuse"]),
         ("client-go", LOCK + "dial tcp: lookup api.test on 192.0.2.1:53: no such host", "unresolved", ["dns"]),
         ("client-go", LOCK + "x509: certificate has expired or is not yet valid", "bad-certificate", []),
-        ("client-go", '"Reconciler error" err="write /backup/a: no space left on device"', "resigned", []),
+        ("client-go", '"Reconciler error" err="write /backup/a: no space left on device"', "resigned", ["slow-store"]),
         ("client-go", LOCK + 'leases "x" is forbidden: User "a" cannot get', "refused", []),
     ],
 )
@@ -179,7 +179,7 @@ def test_an_import_opens_no_connection_and_resolves_no_name(tmp_path: Path) -> N
 
 def test_a_reason_to_resign_is_quoted(tmp_path: Path) -> None:
     result = fell("zookeeper", "Shutdown called\njava.lang.Exception: shutdown Leader! reason: zxid rolled", tmp_path)
-    assert (result.cause, result.fault_types, '1: "zxid rolled"' in result.text) == ("resigned", [], True)
+    assert (result.cause, result.fault_types, ': "zxid rolled"' in result.text) == ("resigned", [], True)
 
 
 def test_a_leader_whose_connections_had_closed_lost_its_quorum(tmp_path: Path) -> None:

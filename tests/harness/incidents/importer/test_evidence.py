@@ -170,7 +170,7 @@ def test_a_single_failed_renewal_shows_a_primary_and_no_cause(tmp_path: Path) ->
 def test_a_lost_dcs_is_named_although_failsafe_mode_kept_the_primary(tmp_path: Path) -> None:
     lines = "00:40 ERROR: Error communicating with DCS", "00:40 INFO: continue to run as a leader because failsafe mode"
     result = imported(tmp_path, a=log(PATRONI, *HEARTBEATS, *lines))
-    assert (result.causes, "a cannot reach one of the lock service's servers" in result.text) == ([], True)
+    assert (result.causes, '"Error communicating with DCS"' in result.text) == ([], True)
 
 
 def test_a_long_loop_wait_is_no_silence(tmp_path: Path) -> None:
@@ -236,9 +236,9 @@ def test_a_request_for_a_failover_during_an_outage_is_not_its_cause(tmp_path: Pa
     ],
 )
 def test_a_controller_that_wins_no_election_has_no_leader(tmp_path: Path, message: str, is_pre_vote: bool) -> None:
-    text = imported(tmp_path, a=log(KAFKA, f"00:01 {message}", f"00:03 {message}")).text
-    assert text.startswith("server-7 had no leader from 08:00:01 until the end of the logs")
-    assert ("server-7 fails to win a pre-vote" in text) == is_pre_vote
+    result = imported(tmp_path, a=log(KAFKA, f"00:01 {message}", f"00:03 {message}"))
+    assert result.text.startswith("server-7 had no leader from 08:00:01 until the end of the logs")
+    assert any(total.first.kind == "pre-vote-failed" for total in result.incident.symptoms) == is_pre_vote
 
 
 KAFKA_FOLLOWS = "00:00 Completed transition to FollowerState(epoch=4, leader=2, voters=[]) from Unattached(epoch=4)"

@@ -50,7 +50,7 @@ def test_a_gap_ends_when_a_server_follows_a_leader_that_no_line_names(tmp_path: 
     messages = ["LOOKING", "FOLLOWING - LEADER ELECTION TOOK - 1000 MS", "Snapshotting"]
     (gap,) = summarize_history(import_texts(tmp_path, log(*(ZOOKEEPER + text for text in messages))).folder).gaps
     assert (gap.length_ns, gap.has_unnamed_successor) == (10**9, True)
-    assert [clue.line for clue in gap.clues] == [""]
+    assert [clue.line for clue in gap.clues] == ["LOOKING"]
 
 
 def test_a_leader_from_before_the_excerpt_is_deposed(tmp_path: Path) -> None:

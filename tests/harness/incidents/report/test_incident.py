@@ -57,7 +57,7 @@ def test_the_explanation_says_that_the_old_leader_no_longer_leads(tmp_path: Path
     folder = imported(tmp_path, f"{LED} 59 c looks; 60 a looks; 62 b leads 8")
     shown = incident_view(folder, check(folder))
     assert shown is not None
-    assert "a loses leadership." in [line.text for line in shown.explanation.lines]
+    assert 'a loses leadership. a: "a says that it looks"' in [line.text for line in shown.explanation.lines]
 
 
 @pytest.mark.parametrize(
@@ -212,10 +212,9 @@ def test_only_a_gap_between_two_clocks_is_uncertain(tmp_path: Path) -> None:
         imported(tmp_path, across, clocks={"b": unbounded})
     )
     both_notice = LED + "59.99 c looks;" + B_WINS
-    assert "at least 2.0 s (at most 1 min 2 s). " in told(imported(tmp_path, both_notice, clocks={"b": unbounded}))
-    assert "at least 2.0 s (at most 1 min 2 s). b stopped following" in told(
-        imported(tmp_path, LED + B_WINS, clocks={"b": unbounded})
-    )
+    assert "at least 2.0 s (at most 1 min 2 s).\n" in told(imported(tmp_path, both_notice, clocks={"b": unbounded}))
+    assert "at least 2.0 s (at most 1 min 2 s).\n" in told(imported(tmp_path, LED + B_WINS, clocks={"b": unbounded}))
+    assert "Guess: b stopped following" in told(imported(tmp_path, LED + B_WINS, clocks={"b": unbounded}))
 
 
 @pytest.mark.parametrize("forged", ["", "70 b looks; 70 c starts; 71 c leads 8"])
@@ -356,6 +355,7 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
         ("59 a disk-full; 59 a looks", "crashed", "disk-failing", 3, "cause was disk-full"),
         ("59 a deposed", "deposed", "disk-slow", 3, "cause was deposed"),
         ("59 b leader-timeout a", "killed", "kill", 3, ""),
+        ("59 a renewal-timeout; 59 a looks", "store-slow", "slow-store", 3, ""),
     ],
 )
 def test_a_match_needs_the_cause_and_the_order_of_magnitude(
