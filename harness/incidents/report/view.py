@@ -289,6 +289,11 @@ def _symptom_rows(incident: Incident, wording: Wording, near: int, rows_max: int
     totals = [t for t in incident.symptoms if t.first.kind not in ("peer-back", "failover")]
     totals = [t for t in totals if t.first.kind != "removed" or not t.first.peer_name]  # restarts replay them
     totals = [t for t in totals if t.first.kind != "no-data" or t.last_time > first_led]
+    # One line may show both a problem and that its server was the leader.
+    lines = {(t.first.host, t.first.time, t.first.line) for t in totals if t.first.kind != "led-before"}
+    totals = [
+        t for t in totals if t.first.kind != "led-before" or (t.first.host, t.first.time, t.first.line) not in lines
+    ]
     totals = sorted(totals, key=distance)[:rows_max]
     totals.sort(key=lambda t: t.first.time)
     return [

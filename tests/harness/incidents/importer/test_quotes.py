@@ -152,6 +152,12 @@ def test_a_line_is_quoted_once(tmp_path: Path) -> None:
     assert text.count("Exception when following the leader") == 1
 
 
+def test_a_line_with_two_meanings_is_listed_once(tmp_path: Path) -> None:
+    result = import_paths(tmp_path, ROOT / "tests/logs/vault-deposed.log")
+    others = render(result.folder, result.verdict).partition("Other events")[2]
+    assert others.count("time=2.500871204s") == 1
+
+
 def test_a_reason_from_an_earlier_line_keeps_that_line_s_time(tmp_path: Path) -> None:
     lines = "00:00 LEADING", "05:00 Shutdown called. For the reason zxid rolled", "05:09 LOOKING"
     result = import_texts(
