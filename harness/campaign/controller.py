@@ -15,8 +15,8 @@ The rules:
     are stopped. The session waits for space until its time is up, unless it had no space to begin with.
 4.  Every target gets its first run before a discarded run is rerun. The last runs are shortened to finish in time, and
     skip faults if they fall behind. Whatever is still going later is stopped (`harness.campaign.planning.time_limits`).
-5.  A discarded run (`harness.campaign.jobs.host_run`) is rerun with the same seed. The rerun counts instead. If the
-    run may have had a violation, the rerun repeats the faults that led to it (`planning.confirmation`).
+5.  A discarded run (`harness.campaign.jobs.host_run`) is rerun with the same seed. The rerun's verdict counts instead.
+    If the run may have had a violation, the rerun repeats the faults that led to it (`planning.confirmation`).
 6.  A run that the campaign aborted does not count, and is the first run of the next session.
 7.  Some runs that found an unconfirmed violation with shortened timeouts are rerun with normal timeouts
     (`harness.campaign.jobs.fast_findings`).
@@ -310,7 +310,7 @@ class Controller:
     def _has_room(self, pool: LabPool) -> bool:
         """Returns True if the pool allows another lab beside those that are running."""
         repeats = self.state.totals.repeats
-        has_starved_rerun = any(name in repeats and repeats[name].was_starved for name in being_rerun(self.workers))
+        has_starved_rerun = any(name in repeats and repeats[name].outcome.starved for name in being_rerun(self.workers))
         return pool.has_room(labs_in_use(self.workers), has_starved_rerun=has_starved_rerun)
 
     def _starts_at_once(self, ensemble: str) -> bool:
@@ -531,8 +531,8 @@ class Controller:
         run, spec = plan_of(self.plan, job), JobSpec(job)
         if job.confirms:
             run, worker.limit_s = self._confirmation_plan(run, spec, folder)
-        elif job.repeats and self._counted(job.repeats).outcome.last_suspect_fault:
-            run, worker.limit_s = self._rerun_plan(run, spec, folder)
+        elif suspects := [each for each in self.state.totals.earlier_attempts(job) if each.last_suspect_fault]:
+            run, worker.limit_s = self._rerun_plan(run, suspects, spec, folder)
         else:
             length, more_s = worker.shared.lengths[job.target], extra_s(self.plan, job)
             worker.limit_s = length.limit_s(self._session.left_s(), self._turns_to_share(worker), more_s)
@@ -575,29 +575,34 @@ class Controller:
         fast = run.with_key(speedup.KEY, self.plan.target(original.job.target).speedup or 1.0)
         with _as_os_error():
             whole = speedup.stretched(written_schedule.load(self.folder / spec.job.run / "schedule.json"), fast, 1.0)
-        return self._with_faults_that_fit(run.with_key(speedup.KEY, 1.0), whole, original, spec, folder)
+        last_fault = original.outcome.last_suspect_fault
+        return self._with_faults_that_fit(run.with_key(speedup.KEY, 1.0), whole, last_fault, spec, folder)
 
-    def _rerun_plan(self, run: Plan, spec: JobSpec, folder: Path) -> tuple[Plan, float]:
+    def _rerun_plan(self, run: Plan, suspects: list[JobOutcome], spec: JobSpec, folder: Path) -> tuple[Plan, float]:
         """Returns (plan, length in seconds) for rerunning a discarded run with the fault schedule that it saved.
 
         The schedule is shortened if time is short, and is written into `folder`. The same seed is not enough, because a
-        shorter run would end before the faults that may have caused a violation. Raises OSError.
+        shorter run would end before the faults that may have caused a violation. `suspects` are the seed's earlier
+        attempts that had a possible violation, oldest first. Raises OSError.
         """
-        original = self._counted(spec.job.repeats)
         with _as_os_error():
-            whole = written_schedule.load(self.folder / original.outcome.folder / "schedule.json")
-        return self._with_faults_that_fit(run, whole, original, spec, folder)
+            whole = written_schedule.load(self.folder / suspects[0].folder / "schedule.json")
+        # Later attempts replayed this schedule, so their faults have the same ids.
+        suspect_faults = {each.last_suspect_fault for each in suspects}
+        last_fault = next((name for name in reversed(whole.faults_by_part()) if name in suspect_faults), "")
+        return self._with_faults_that_fit(run, whole, last_fault, spec, folder)
 
     def _with_faults_that_fit(
-        self, run: Plan, whole: Schedule, original: CampaignRun, spec: JobSpec, folder: Path
+        self, run: Plan, whole: Schedule, last_fault: str, spec: JobSpec, folder: Path
     ) -> tuple[Plan, float]:
         """Returns `run` with as much of the original run's schedule as there is time for, and its length in seconds.
 
         Saves that schedule in `folder`, and notes in `spec` whether it had to be shortened. Raises OSError.
         """
         available_s, lease = self._session.left_s() - OVERHEAD_S, system_of(run).profile().lease
-        schedule = confirmation.shortened(whole, original.outcome.last_suspect_fault, available_s, lease)
+        schedule = confirmation.shortened(whole, last_fault, available_s, lease)
         spec.is_shortened = schedule is not whole
+        spec.omits_suspect_faults = confirmation.omits_first_faults(schedule, whole)
         schedule.save(file := folder.absolute() / "schedule.json")
         return with_schedule(run, str(file)), schedule.expected_s
 

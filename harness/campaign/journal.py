@@ -140,6 +140,8 @@ class JobSpec(msgspec.Struct):
     job: Job
     is_shortened: bool = False
     """Whether the run got a shorter schedule than usual, to finish before the campaign ends."""
+    omits_suspect_faults: bool = False
+    """Whether that schedule lacks faults that came before a possible violation in the run that it repeats."""
 
 
 def read_spec(folder: Path) -> JobSpec:

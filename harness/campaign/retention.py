@@ -81,8 +81,9 @@ def _needed_runs(totals: Totals) -> Iterator[str]:
     for group in totals.groups.values():
         folders += [failure.folder for seen in group.occurrences.values() for failure in seen.notable]
         folders += [result.get("source", "") for result in group.follow_ups.values()]
+    for pending in totals.pending.values():
+        folders += [attempt.folder for attempt in totals.earlier_attempts(pending.job)]
     yield from (name for folder in folders for name in Path(folder).parts[1:2])  # "runs/ID/...", or empty
-    yield from (pending.job.repeats for pending in totals.pending.values())
 
 
 def _linked_runs(runs: Mapping[str, JobOutcome]) -> set[str]:

@@ -150,13 +150,20 @@ def _case(campaign: Path, guarantee: str, faults: list[str], failures: int) -> S
 
 
 def finish_run(
-    state: CampaignState, job: Job, text: str = "", how: str = "complete", *, is_shortened: bool = False, **printed: Any
+    state: CampaignState,
+    job: Job,
+    text: str = "",
+    how: str = "complete",
+    *,
+    is_shortened: bool = False,
+    spec: JobSpec | None = None,
+    **printed: Any,
 ) -> JobOutcome:
     """Checks and counts a run that left this history, and printed this."""
     folder = state.folder / "runs" / job.id
     run = folder / job.id / "20261201T210000Z"
     run.mkdir(parents=True)
-    (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job, is_shortened)))
+    (folder / SPEC).write_bytes(msgspec.json.encode(spec or JobSpec(job, is_shortened)))
     (folder / "out").write_text(json.dumps(printed))
     if text:
         (run / "history.jsonl").write_text(text)

@@ -110,7 +110,7 @@ def groups_of(
         removed: The ids of the runs whose folders were deleted.
     """
     groups: dict[Signature, FailureGroup] = {}
-    for job, outcome, at, _ in runs:
+    for job, outcome, at, *_ in runs:
         if (failure := outcome.failure) is None:
             continue
         if failure.signature not in groups:

@@ -3,9 +3,11 @@
 The rules:
 
 1.  A discarded run is rerun with the same seed. A seed gets up to `ATTEMPTS_MAX` runs.
-2.  A discarded run counts as inconclusive until its rerun has a verdict. From then on, only the rerun counts.
-3.  If the time was up before a seed's first rerun finished, the seed counts as nothing, like a run that was still
-    going. It is still among the discarded runs, too many of which make a campaign inconclusive.
+2.  A discarded run counts as inconclusive until its rerun has a verdict. From then on, only the rerun's verdict counts.
+3.  If the time was up before a seed's first rerun finished, the seed has no verdict, like a run that was still
+    going. It is still among the discarded runs, too many of which make a campaign inconclusive. But a run that may have
+    violated a guarantee stays inconclusive, because nothing has shown its faults to be harmless.
+4.  The outages and findings of a discarded run always count (`run_list`).
 
 Example: h00003 and its rerun h00005 are discarded, and the next rerun h00008 passes. That is one run, which passed.
 """
@@ -13,10 +15,13 @@ Example: h00003 and its rerun h00005 are discarded, and the next rerun h00008 pa
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import format_duration
 from onethrone.harness.campaign.analysis.run_list import CampaignRun
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
 
 ATTEMPTS_MAX = 3
@@ -28,24 +33,48 @@ class RepeatedRun(NamedTuple):
     """A discarded run, and the result of its rerun."""
 
     job: Job
-    why: str
-    was_starved: bool = False
-    """Whether the run was discarded for lack of CPU time."""
+    outcome: JobOutcome
     by: str = ""
     """The id of the rerun. Empty until the rerun is counted."""
     word: str = ""
     """The verdict of the rerun. Empty until the rerun is counted."""
 
     def is_superseded(self, *, is_time_up: bool) -> bool:
-        """Returns True if this discarded run is left out of the campaign's totals.
+        """Returns True if this discarded run no longer counts as inconclusive.
 
-        That is so once its rerun has a verdict, or if it was the seed's first attempt and the campaign's time is up.
+        That is so once its rerun has a verdict. It is also so if the campaign's time is up, the run was the seed's
+        first attempt, and it had no possible violation.
         """
-        return bool(self.by) or (is_time_up and self.job.attempt == 1)
+        return bool(self.by) or (is_time_up and self.job.attempt == 1 and not self.outcome.possibly_violated)
 
     def __str__(self) -> str:
+        run, outcome = f"run {self.job.id} (seed {self.job.seed})", self.outcome
+        if outcome.possibly_violated:
+            run += f" may have violated {join_with_and(outcome.possibly_violated)},"
+            if outcome.longest.leaderless_s:
+                run += f" with up to {format_duration(outcome.longest.leaderless_s)} without a leader,"
+            run += " and"
         result = f"rerun as {self.by}: {shown_verdict(self.word)}" if self.word else "its rerun has not finished"
-        return f"run {self.job.id} (seed {self.job.seed}) was discarded: {self.why.rstrip('.')} ({result})"
+        return f"{run} was discarded: {outcome.error.rstrip('.')} ({result})"
+
+
+def describe_possible_violations(repeats: Mapping[str, RepeatedRun]) -> str | None:
+    """Describes the discarded run that had a possible violation and the longest outage, and counts the other such runs.
+
+    Returns None if no discarded run had a possible violation.
+    """
+    suspects = [repeat for repeat in repeats.values() if repeat.outcome.possibly_violated]
+    if not suspects:
+        return None
+    worst = max(suspects, key=lambda repeat: repeat.outcome.longest.leaderless_s or 0)
+    # If the rerun was discarded too, the seed's last attempt tells what became of the violation.
+    for later in repeats.values():
+        if later.job.id == worst.by:
+            worst = worst._replace(by=later.by, word=later.word)
+    text = f"R{str(worst)[1:]}."
+    if len(suspects) > 1:
+        text += f" {plural(len(suspects) - 1, 'other discarded run')} also had a possible violation."
+    return text
 
 
 def shown_verdict(word: str) -> str:
@@ -63,9 +92,7 @@ def needs_rerun(run: CampaignRun) -> bool:
 
 def repeated_runs(runs: Sequence[CampaignRun]) -> dict[str, RepeatedRun]:
     """Returns the discarded runs that were or will be rerun, by id."""
-    repeated = {
-        run.job.id: RepeatedRun(run.job, run.outcome.error, run.outcome.starved) for run in runs if needs_rerun(run)
-    }
+    repeated = {run.job.id: RepeatedRun(run.job, run.outcome) for run in runs if needs_rerun(run)}
     for job, outcome, *_ in runs:
         if job.repeats in repeated and outcome.verdict != "aborted":
             repeated[job.repeats] = repeated[job.repeats]._replace(by=job.id, word=outcome.word)

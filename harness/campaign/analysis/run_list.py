@@ -37,17 +37,24 @@ class CampaignRun(NamedTuple):
     """When the run was counted, in seconds since 1970."""
     runs_before: int = 0
     """How many runs had been counted when this one started. It ran in parallel with those that were counted since."""
+    is_superseded: bool = False
+    """Whether the run was discarded, and no longer counts as inconclusive (`reruns`)."""
 
 
 class RunList:
-    """The figures of some runs. A discarded run that is among them counts as inconclusive."""
+    """The figures of some runs.
+
+    A discarded run counts as inconclusive until it is superseded. From then on it is left out of the numbers of runs,
+    but not out of what was measured and found, so that discarding a run never hides anything.
+    """
 
     def __init__(self, records: Iterable[CampaignRun] = (), policy: WarningPolicy = NO_POLICY) -> None:
         """`policy` applies `--fail-on` and `--accept` to the warnings that these runs recorded."""
-        self.records = list(records)
-        self._outcomes = [record.outcome for record in self.records]
+        self.all_records = list(records)
+        self.records = [record for record in self.all_records if not record.is_superseded]
+        self._outcomes = [record.outcome for record in self.all_records]
         self._policy = policy
-        verdicts = Counter(outcome.verdict for outcome in self._outcomes)
+        verdicts = Counter(record.outcome.verdict for record in self.records)
         self.passed = verdicts["passed"]
         self.failed = verdicts["failed"]
         self.inconclusive = verdicts["inconclusive"] + verdicts["discarded"]
@@ -90,8 +97,8 @@ class RunList:
 
     @property
     def harness(self) -> int:
-        """The number of runs in which the harness failed."""
-        return self._count(lambda outcome: outcome.error)
+        """The number of runs in which the harness failed, except for superseded runs."""
+        return sum(1 for record in self.records if record.outcome.error)
 
     # ---- what was tested -------------------------------------------------------------------------------------------
 
@@ -155,6 +162,11 @@ class RunList:
             if time_s
         }
 
+    def is_longest_discarded(self, name: str) -> bool:
+        """Returns True if only discarded runs had the time that is in this field of `longest`."""
+        time_s = getattr(self.longest, name)
+        return all(each.verdict == "discarded" for each in self._outcomes if getattr(each.longest, name) == time_s)
+
     @cached_property
     def applications(self) -> dict[str, ApplicationTotals]:
         """The worst downtime, and the total lost and duplicated writes, of each of the user's applications, by name."""
@@ -191,8 +203,9 @@ class RunList:
 
     @property
     def checked_for_warnings(self) -> int:
-        """The number of runs that a warning's rate refers to: the completed runs, and aborted runs with warnings."""
-        return self._count(lambda outcome: outcome.verdict != "aborted" or outcome.warnings)
+        """The number of runs that a warning's rate refers to: the completed runs, and other runs with warnings."""
+        others = (run for run in self.all_records if run.is_superseded or run.outcome.verdict == "aborted")
+        return self.completed + sum(1 for run in others if run.outcome.warnings)
 
     @property
     def any_with_warnings(self) -> int:

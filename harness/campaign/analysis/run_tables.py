@@ -113,7 +113,7 @@ class RunTables:
     def reported_errors(self) -> dict[tuple[str, str], ReportedErrorStats]:
         """The first `REPORTED_ERRORS_MAX` distinct errors that servers logged, by target and signature."""
         errors: dict[tuple[str, str], ReportedErrorStats] = {}
-        for job, outcome, *_ in self._totals.overall.records:
+        for job, outcome, *_ in self._totals.overall.all_records:
             for error in outcome.reported_errors:
                 key = job.target, error.signature
                 if key not in errors and len(errors) < REPORTED_ERRORS_MAX:

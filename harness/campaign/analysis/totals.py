@@ -5,8 +5,9 @@
     totals.of("etcd").failed     # a figure of those that count (`run_list`)
     totals.groups                # the failed runs, grouped (`failure_groups`)
 
-Self-test runs (the *canary*) do not count as runs, and their violations are not failures. A discarded run stops
-counting once it is rerun (`reruns`). `harness.campaign.analysis.verdict` turns the totals into a verdict.
+Self-test runs (the *canary*) do not count as runs, and their violations are not failures. A rerun replaces the
+verdict of a discarded run, but not its findings (`reruns`). `harness.campaign.analysis.verdict` turns the totals into a
+verdict.
 """
 
 from __future__ import annotations
@@ -253,29 +254,38 @@ class Totals(JournalState):
         """The discarded runs that were or will be rerun, by id."""
         return repeated_runs(self.runs)
 
+    def earlier_attempts(self, job: Job) -> list[JobOutcome]:
+        """Returns the outcomes of the discarded runs that this job reruns, oldest first."""
+        attempts: list[JobOutcome] = []
+        for repeat in reversed(self.repeats.values()):
+            if repeat.job.id == job.repeats:
+                attempts.insert(0, repeat.outcome)
+                job = repeat.job
+        return attempts
+
     @cached_property
     def superseded(self) -> set[str]:
-        """The ids of the discarded runs that the totals omit: they were rerun, or time ran out before a first rerun."""
+        """The ids of the discarded runs that no longer count as inconclusive, usually because they were rerun."""
         is_time_up = self.stop_reason == TIME_UP
         return {name for name, repeat in self.repeats.items() if repeat.is_superseded(is_time_up=is_time_up)}
 
     @cached_property
     def overall(self) -> RunList:
-        """The runs that count. Each run with an unconfirmed violation includes the result of its confirmation."""
+        """All runs except self-tests. A run with an unconfirmed violation includes the result of its confirmation."""
         counted = []
         for run in self.runs:
-            if run.job.canary or run.job.id in self.superseded:
+            if run.job.canary:
                 continue
+            outcome = run.outcome
             if result := self.confirmations.results.get(run.job.id):
-                counted.append(run._replace(outcome=replace(run.outcome, suspected=run.outcome.suspected + result)))
-            else:
-                counted.append(run)
+                outcome = replace(outcome, suspected=outcome.suspected + result)
+            counted.append(run._replace(outcome=outcome, is_superseded=run.job.id in self.superseded))
         return RunList(counted, self._policy)
 
     def of(self, *targets: str) -> RunList:
-        """Returns the runs of these targets that count."""
+        """Returns the runs of these targets, without self-tests."""
         if targets not in self._of_targets:
-            runs = (run for run in self.overall.records if run.job.target in targets)
+            runs = (run for run in self.overall.all_records if run.job.target in targets)
             self._of_targets[targets] = RunList(runs, self._policy)
         return self._of_targets[targets]
 
@@ -286,9 +296,9 @@ class Totals(JournalState):
 
     @cached_property
     def by_target(self) -> dict[tuple[str, str], RunList]:
-        """The runs by (target, fault set), without self-tests and without the discarded runs in `superseded`."""
+        """The runs by (target, fault set), without self-tests."""
         runs = defaultdict(list)
-        for run in self.overall.records:
+        for run in self.overall.all_records:
             runs[run.job.target, run.job.fault_set].append(run)
         return {key: RunList(each, self._policy) for key, each in runs.items()}
 

@@ -15,7 +15,7 @@ A target with `expect = "violation"` is meant to fail (a planted bug, a release 
 fail the campaign, and their absence makes the campaign inconclusive.
 
 Aborted runs do not affect the verdict, unless they violated a guarantee or had a warning. A discarded run counts as
-inconclusive until its rerun replaces it (`reruns`).
+inconclusive until its rerun replaces it (`reruns`). Its warnings always count.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from onethrone.checker.verdict import Outcome
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult, SystemWarning, in_sentence
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
+from onethrone.harness.campaign.analysis.reruns import describe_possible_violations
 from onethrone.harness.campaign.analysis.run_list import RunList
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
 from onethrone.harness.campaign.planning.plan import CampaignPlan
@@ -68,6 +69,8 @@ class CampaignVerdict:
     """Targets that expect a violation."""
     fail_on_reported_errors: bool = False
     """Whether errors that servers themselves reported are failures."""
+    discarded: str | None = None
+    """Sentences about the possible violations of discarded runs, unless the headline already says the same."""
 
     @property
     def sentence(self) -> str:
@@ -115,9 +118,13 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
     )
     repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
     result, summary = _summary(systems, failures, inconclusive, plan.fail_on_reported_errors, expected)
+    discarded = describe_possible_violations(totals.repeats)
+    if discarded and _lower(discarded).removesuffix(".") in result:
+        discarded = None
     summary = append_sentences(
         summary,
         f"{quantity(repeated, 'run was', 'runs were')} discarded and rerun." if repeated else "",
+        discarded or "",
         f"The campaign waited {format_duration(totals.no_room_s)} for free disk space."
         if totals.no_room_s >= 1
         else "",
@@ -137,6 +144,7 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         tuple(failures),
         expected,
         plan.fail_on_reported_errors,
+        discarded,
     )
 
 

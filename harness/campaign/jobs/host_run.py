@@ -6,16 +6,17 @@ separate check process.
 A run is *discarded* if it has no verdict through no fault of the system: its process was killed or
 hung, the harness or the hosts failed, the disk was full, or the machine was suspended. The rules:
 
-1.  A discarded run adds to no statistic, and is rerun (`harness.campaign.analysis.reruns`).
-2.  A violation counts, however its run ended. The timings of a disturbed run do not count.
+1.  A discarded run is rerun (`harness.campaign.analysis.reruns`). Its outages, warnings and other findings count.
+2.  A violation counts, however its run ended. A disturbed run adds nothing to the coverage or the election times.
 3.  A run that is inconclusive because of the system itself is not discarded, since a successful rerun would hide the
     problem. The exception is a suspended run: a suspension makes boots slow and reports late, and makes hosts stop
     their servers.
 4.  A run that the campaign shortened, or that ran out of time, counts as aborted if it was too short to test anything.
     Such a confirmation counts only if it fails, because it left out faults that the violation may need. So does a rerun
-    that ran out of time.
-5.  A run with an unconfirmed violation is neither aborted nor discarded, so that the violation is confirmed.
-6.  The warnings of an aborted run count, except for those that the rest of the run could have explained.
+    that ran out of time, or left out faults before a possible violation.
+5.  A run with an unconfirmed violation is neither aborted nor discarded, unless a rerun is still needed: the run may
+    have had another violation, or is a rerun itself.
+6.  The warnings of a run that did not complete count, except for those that the rest of the run could have explained.
 
 Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
 Otherwise it is discarded.
@@ -39,9 +40,9 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage, warning_counts
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
-from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
+from onethrone.harness.campaign.jobs.fast_findings import Suspected
 from onethrone.harness.campaign.jobs.outcome import JobOutcome, failure_of
-from onethrone.harness.campaign.journal import Job, read_spec
+from onethrone.harness.campaign.journal import Job, JobSpec, read_spec
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
 from onethrone.harness.process import exit_codes, signals
@@ -112,35 +113,53 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
         outcome.verdict = "aborted"
     elif not is_violated and (cause := _why_discarded(why, reported, reasons)):
         outcome.verdict, outcome.error = "discarded", cause
+        outcome.possibly_violated = _possibly_violated(reasons)
     elif verdict is None:
         outcome.error = why
-    elif is_short and ending == "complete" and _tested_too_little(verdict, spec.job):
+    elif is_short and ending == "complete" and _tested_too_little(verdict, spec):
         outcome.verdict = "aborted"
     else:
         _record_verdict(verdict, plan, spec.job, outcome, is_complete=ending == "complete")
         outcome.error = why if ending == "failed" else ""
     if verdict is not None:
-        _keep_findings(verdict, outcome)
+        _keep_findings(verdict, spec.job, outcome, is_complete=ending == "complete")
     if run is not None and verdict is not None:
-        has_statistics = outcome.is_undisturbed and not (reported.stood_still_s or spec.job.bug)
-        _add_extras(run, verdict, spec.job, outcome, has_statistics=has_statistics)
+        has_coverage = outcome.is_undisturbed and not (reported.stood_still_s or spec.job.bug)
+        _add_extras(run, verdict, spec.job, outcome, has_coverage=has_coverage)
     outcome.starved = pool.starved([reason.code for reason in reasons]) and not reported.stood_still_s
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
 
 
-def _keep_findings(verdict: Verdict, outcome: JobOutcome) -> None:
-    """Adds the run's unconfirmed violations to `outcome`, and the warnings of an aborted run.
+def _possibly_violated(reasons: Sequence[Reason]) -> list[str]:
+    """Returns the guarantees that a run may have violated, such as by missing a deadline while short of CPU time.
 
-    An aborted or discarded run with such violations gets the verdict "unconfirmed".
+    Violations that only need confirming with normal timeouts are left out, because `fast_findings` follows them up.
+    """
+    possible = (reason for reason in reasons if reason.time is not None and reason.code != UNCONFIRMED)
+    return list(dict.fromkeys(reason.guarantee or reason.code for reason in possible))
+
+
+def _keep_findings(verdict: Verdict, job: Job, outcome: JobOutcome, *, is_complete: bool) -> None:
+    """Adds the run's outages, warnings and other findings to `outcome`. Of an aborted run, only the warnings count.
+
+    An aborted or discarded run with unconfirmed violations gets the verdict "unconfirmed", unless it needs a rerun.
     """
     outcome.suspected = Suspected.of(verdict, outcome.folder)
-    if outcome.verdict == "aborted":
-        uncertain = {code for code, kind in catalog.violation_types().items() if kind.needs_whole_run}
-        warnings = warning_counts.of_run(verdict, outcome.folder)
-        outcome.warnings = {code: count for code, count in warnings.items() if code not in uncertain}
-    if outcome.suspected.runs and outcome.verdict in ("aborted", "discarded"):
+    has_no_verdict = outcome.verdict in ("aborted", "discarded")
+    # An unconfirmed run is never rerun, and it would replace the discarded run that it failed to repeat.
+    if has_no_verdict and outcome.suspected.runs and not (outcome.possibly_violated or job.repeats):
         outcome.verdict = "unconfirmed"
+    if outcome.verdict == "aborted":
+        outcome.warnings = warning_counts.of_run(verdict, outcome.folder)
+    else:
+        outcome.note_findings(verdict)
+        if not job.bug:
+            outcome.longest = verdict.longest
+            outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
+    if has_no_verdict and not is_complete:
+        uncertain = {code for code, kind in catalog.violation_types().items() if kind.needs_whole_run}
+        outcome.warnings = {code: count for code, count in outcome.warnings.items() if code not in uncertain}
 
 
 def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) -> str | None:
@@ -158,14 +177,14 @@ def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) ->
     return by_hosts or None
 
 
-def _tested_too_little(verdict: Verdict, job: Job) -> bool:
+def _tested_too_little(verdict: Verdict, spec: JobSpec) -> bool:
     """Returns True if a run that was shortened for lack of time should count as aborted, because it proves nothing.
 
-    For a confirmation run, or a rerun that ran out of time, that is the case unless it failed. Other runs must be
-    inconclusive only because they were too short.
+    For a confirmation run, or a rerun that ran out of time or omitted suspect faults, that is the case unless it
+    failed. Other runs must be inconclusive only because they were too short.
     """
     codes = {reason.code for reason in verdict.inconclusive}
-    if job.confirms or (job.repeats and OUT_OF_TIME in codes):
+    if spec.job.confirms or spec.omits_suspect_faults or (spec.job.repeats and OUT_OF_TIME in codes):
         return verdict.valid is not False
     return verdict.valid_in_campaign == "unknown" and codes <= TOO_SHORT_REASONS
 
@@ -186,27 +205,23 @@ def _record_verdict(verdict: Verdict, plan: CampaignPlan, job: Job, outcome: Job
     elif is_complete and {reason.code for reason in verdict.inconclusive} - {OUT_OF_TIME} == {UNCONFIRMED}:
         outcome.verdict = "unconfirmed"
     outcome.note_checked(verdict)
-    outcome.misses = Misses.of(verdict, outcome.folder)
-    outcome.reported_errors, outcome.seconds = verdict.reported_errors, verdict.run["length_s"]
+    outcome.seconds = verdict.run["length_s"]
 
 
-def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, has_statistics: bool) -> None:
-    """Adds the summary and statistics to `outcome`, writes the run's report, and compacts a passing run.
+def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, has_coverage: bool) -> None:
+    """Adds the summary and coverage to `outcome`, writes the run's report, and compacts a passing run.
 
-    Timings and coverage are added only if `has_statistics` is True. No error here changes the verdict.
+    The coverage is added only if `has_coverage` is True. No error here changes the verdict.
     """
     from onethrone.harness.incidents.report.hooks import INCIDENTS
     from onethrone.harness.report.outputs.page import report_run, system_and_version
 
     outcome.summary, outcome.words = verdict.summary, verdict.words
-    if has_statistics:
-        outcome.longest = verdict.longest
-        outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
         outcome.system = system_and_version(run)
         if (suspect_ns := _suspect_time_ns(verdict, outcome)) is not None:
             outcome.last_suspect_fault = _last_fault_before(run, suspect_ns)
-        if has_statistics:
+        if has_coverage:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
             outcome.coverage.failovers = failovers.count_observed(verdict.results)

@@ -4,7 +4,7 @@ Besides "passed", "failed" and "inconclusive", a run's verdict may be:
 
     unconfirmed   it found a violation that has to be reproduced with normal timeouts (`fast_findings`)
     aborted       the campaign itself stopped it before it had violated a guarantee, so only its warnings count
-    discarded     it has no verdict through no fault of the system (`host_run`), and is rerun
+    discarded     it has no verdict through no fault of the system (`host_run`), and is rerun; its findings count
 
 Failures are grouped by their `Signature`. So a planted bug is never mistaken for a failure of the correct server, and
 an expected failure never hides the same failure in a target that does not expect it.
@@ -137,7 +137,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     summary: str = ""
     failure: Failure | None = None
     error: str = ""
-    """What failed in the harness, or why the run was discarded. Only a violation still counts in such a run."""
+    """What failed in the harness, or why the run was discarded. Such a run adds nothing to the coverage."""
     starved: bool = False
     """True if the run's hosts may have been short of CPU time."""
     system: str = ""
@@ -178,6 +178,8 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     fault_impact: FaultImpactCounts = FaultImpactCounts()
     misses: Misses = Misses()
     suspected: Suspected = Suspected()
+    possibly_violated: list[str] = []
+    """For a discarded run, the guarantees that it may have violated. Only a rerun of its faults can rule that out."""
     last_suspect_fault: str = ""
     """The id of the last fault before the possible violation that a rerun has to reach, if there was one."""
     dns_outage: str = ""
@@ -198,14 +200,18 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
         """True if the run was not aborted, and the harness did not fail in it."""
         return self.verdict != "aborted" and not self.error
 
-    def note_checked(self, verdict: Verdict) -> None:
-        """Copies from the run's verdict which guarantees it tested, and its findings that are not failures."""
-        self.fault_impact, self.kept_unsynced = FaultImpactCounts.of(verdict), bool(verdict.kept_unsynced)
+    def note_findings(self, verdict: Verdict) -> None:
+        """Copies from the run's verdict the findings that are not failures."""
         self.warnings = warning_counts.of_run(verdict, self.folder)
+        self.fault_impact, self.kept_unsynced = FaultImpactCounts.of(verdict), bool(verdict.kept_unsynced)
+        self.misses, self.reported_errors = Misses.of(verdict, self.folder), verdict.reported_errors
         self.accepted = [impact.code for impact in verdict.accepted_impact]
-        self.counted_lost_writes = any("lost" in result.stats for result in verdict.results)
         if verdict.dns_outages:
             self.dns_outage = name_cause(verdict.dns_outages[0])
+
+    def note_checked(self, verdict: Verdict) -> None:
+        """Copies from the run's verdict which guarantees it tested."""
+        self.counted_lost_writes = any("lost" in result.stats for result in verdict.results)
         if self.verdict in ("passed", "failed"):
             self.checked = [result.name for result in verdict.results if result.has_held]
         self.untried = [result.name for result in verdict.results if result.status == "not tested"]

@@ -40,7 +40,7 @@ def _add_verdict_suite(suites: ET.Element, results: CampaignResults) -> None:
         add_result(case, "failure", verdict.sentence, "\n".join(verdict.inconclusive))
     elif verdict.valid == "unknown":
         add_result(case, "error", verdict.sentence, "\n".join(verdict.inconclusive), "inconclusive")
-    elif verdict.warnings:
+    elif verdict.warnings or verdict.discarded:
         ET.SubElement(case, "system-out").text = xml_safe(verdict.sentence)
     ET.SubElement(suite, "system-out").text = str(results.total)
 

@@ -226,7 +226,8 @@ def _runs(plan: CampaignPlan, totals: Totals, tables: RunTables) -> dict[str, An
             {
                 "id": name,
                 "seed": repeat.job.seed,
-                "why": visible(repeat.why),
+                "why": visible(repeat.outcome.error),
+                "possibly_violated": repeat.outcome.possibly_violated,
                 "by": repeat.by,
                 "result": repeat.word,
             }

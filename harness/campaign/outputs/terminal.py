@@ -31,6 +31,8 @@ if TYPE_CHECKING:  # the controller reads no runs
 
 SHOWN_MAX = 8
 """Maximum number of failures, and of discarded runs, in the result."""
+_LACKING = {"leaderless_s": "a leader", "without_write_s": "a write"}
+"""What the cluster lacked during each outage in `LongestTimes`."""
 
 
 def status(totals: Totals) -> str:
@@ -60,6 +62,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         *_warning_rows(results),
         ("Downtime", [] if verbose else list(_downtime(results))),
         ("Outage", "" if shown else _outage(results)),
+        ("Discarded", verdict.discarded or ""),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", _changes(results, verbose=verbose)),
         ("Runs", list(_runs(results))),
@@ -136,19 +139,17 @@ def _downtime(results: CampaignResults) -> Iterator[str]:
 def _outage(results: CampaignResults) -> str:
     """Describes the longest time that any system had no leader or accepted no write. Returns "" if there was none."""
     outages = [
-        (time_s, system.speedup == 1, lacking, system)
+        (time_s, system.speedup == 1, field, system)
         for system in results.verdict.systems
-        for lacking, time_s in (
-            ("a leader", system.counts.longest.leaderless_s),
-            ("a write", system.counts.longest.without_write_s),
-        )
-        if time_s
+        for field in _LACKING
+        if (time_s := getattr(system.counts.longest, field))
     ]
     if not outages:
         return ""
-    time_s, is_normal, lacking, system = max(outages, key=lambda outage: outage[:2])
+    time_s, is_normal, field, system = max(outages, key=lambda outage: outage[:2])
     subject = f" ({system.label})" if _has_several_systems(results) or not is_normal else ""
-    return f"up to {format_duration(time_s)} without {lacking}{subject}"
+    where = " (in a discarded run)" if system.counts.is_longest_discarded(field) else ""
+    return f"up to {format_duration(time_s)} without {_LACKING[field]}{subject}{where}"
 
 
 def _reported_errors(results: CampaignResults) -> str:
@@ -217,7 +218,7 @@ def _details(results: CampaignResults) -> Iterator[Row]:
         heading = f"{system.label}: {system.rate} failed. {system.outcome}"
         yield system.status.capitalize(), [heading, system.checked, *system.facts, known.sentence if known else ""]
     yield "Scenarios", (f"{name}: {covered.sentence}" for name, covered in results.reached.items())
-    yield "Discarded", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:])
+    yield "Reruns", map(str, list(results.totals.repeats.values())[-SHOWN_MAX:])
     yield "Uncertain", results.verdict.inconclusive
     yield "Not tested", (f"{gap.system}: {gap}" for gap in results.gaps)
 

@@ -4,8 +4,8 @@ A confirmation repeats the whole schedule, stretched to the normal timeouts. Tha
 has left. It then repeats only the last bursts of faults before the violation, as many as fit. Such a rerun can confirm
 the violation, but cannot clear it (`harness.campaign.jobs.host_run`).
 
-The rerun of a discarded run is shortened in the same way, if that run missed a deadline on a busy machine. It does
-count if it passes, since a lack of CPU time is the likely cause of such an outage.
+The rerun of a discarded run is shortened in the same way, if that run missed a deadline on a busy machine. It can
+clear that outage only if it still has all the faults that came before the outage.
 
 Example: an overlap followed the 7th of 12 bursts, which would take 9 minutes. With 2 minutes left, bursts 6 and 7 run.
 """
@@ -39,6 +39,12 @@ def shortened(schedule: Schedule, last_fault: str, available_s: float, lease: Le
         if part.expected_s <= available_s:
             break
     return part if part.faults else schedule
+
+
+def omits_first_faults(part: Schedule, whole: Schedule) -> bool:
+    """Returns True if `shortened` made `part` by dropping faults from the start of `whole`, not only from its end."""
+    kept = {fault.id for fault in part.faults}
+    return any(fault.id not in kept for fault in next(iter(bursts(whole)), ()))
 
 
 def _with_expected_waits(part: Schedule, whole: Schedule, following: FaultSpec | None) -> Schedule:

@@ -12,23 +12,32 @@ from xml.etree import ElementTree as ET
 
 import msgspec
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
+from onethrone.checker import catalog
 from onethrone.checker.history import encode
+from onethrone.checker.summary import LongestTimes
+from onethrone.harness.campaign import retention
 from onethrone.harness.campaign.analysis.results import read as read_results
-from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
+from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs import coverage
+from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.launcher import JobLauncher
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
-from onethrone.harness.campaign.outputs import markdown, report
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
+from onethrone.harness.campaign.journal import Job, JobSpec, read_spec
+from onethrone.harness.campaign.outputs import markdown, report, terminal
+from onethrone.harness.campaign.planning.plan import Retention
 from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.schema import Plan
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.shared_histories import led
-from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, finish_run, first_run
+from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, finish_run, first_run, make_job
 from tests.support.paths import HISTORIES
 
 
@@ -163,12 +172,12 @@ def test_a_seed_gets_three_attempts_and_only_the_last_counts(state: CampaignStat
 @pytest.mark.slow
 @pytest.mark.parametrize(("how", "printed"), [("failed", {}), ("complete", {"stood_still_s": 65.0})])
 @pytest.mark.parametrize(("text", "valid"), [(GOOD, "unknown"), (VIOLATED, False)], ids=["", "violated"])
-def test_the_violation_of_a_disturbed_run_counts_and_its_figures_do_not(
+def test_the_violation_and_the_outages_of_a_disturbed_run_count_and_its_coverage_does_not(
     state: CampaignState, how: str, printed: dict[str, Any], text: str, valid: object
 ) -> None:
     finish_run(state, first_run(state), text, how, **printed)
     total, covered = state.totals.overall, read_results(state.folder).totals.of("plain").coverage
-    assert not any((total.longest.leaderless_s, total.longest.boot_s, covered.verified(), covered.epochs))
+    assert (bool(total.longest.boot_s), covered.verified(), covered.epochs) == (True, 0, 0)
     assert decide(state.plan, state.totals).valid == valid
 
 
@@ -256,27 +265,135 @@ def starved_after_the_third_fault() -> str:
     return b"".join(map(encode, builder.ops)).decode()
 
 
-@pytest.mark.parametrize(("left_s", "kept"), [(3600, "f1 f2 f3 f4"), (160, "f2 f3")])
-def test_the_rerun_of_a_starved_run_has_the_faults_before_the_outage_however_short_it_is(
-    state: CampaignState, left_s: float, kept: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    outcome = finish_run(state, first_run(state), starved_after_the_third_fault())
+def finish_starved_run(state: CampaignState) -> Job:
+    """Counts a run that was discarded after an outage of 3.6 s, and saves its schedule of four faults."""
+    outcome = finish_run(state, job := first_run(state), starved_after_the_third_fault())
     assert (outcome.verdict, outcome.starved) == ("discarded", True)
     faults = [{"id": f"f{n}", "type": "pause", "targets": "leader", "at_s": 100 * n, "for_s": 50} for n in range(1, 5)]
     recorded = written_schedule.complete({"faults": faults}, servers=3, seed=1)
     recorded.save(state.folder / outcome.folder / "schedule.json")
+    return job
+
+
+def start_rerun(state: CampaignState, left_s: float) -> tuple[str, JobSpec]:
+    """Returns the faults that a controller with this much time left gives to the waiting rerun, and its `job.json`."""
     copy = shutil.copytree(state.folder, state.folder.with_name("resumed"))
     started: list[Plan] = []
-    monkeypatch.setattr(JobLauncher, "run", lambda _, folder, run, *__, **___: started.append(run))
-
     controller = Controller(copy, PLAN_OF_ONE, SessionClock(left_s), lambda _: None)
-    with contextlib.closing(controller.state):
+    with contextlib.closing(controller.state), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(JobLauncher, "run", lambda _, folder, run, *__, **___: started.append(run))
         (rerun,) = controller.state.totals.pending.values()
         (folder := copy / "runs" / rerun.job.id).mkdir()
         controller._child(controller.workers[0], rerun.job, folder)
-
     schedule = written_schedule.load(Path(str(started[0].nemesis.schedule)))
-    assert [fault.id for fault in schedule.faults] == kept.split()
+    return " ".join(fault.id for fault in schedule.faults), read_spec(folder)
+
+
+@pytest.mark.parametrize(
+    ("left_s", "kept", "valid"), [(3600, "f1 f2 f3 f4", True), (260, "f1 f2 f3", True), (160, "f2 f3", "unknown")]
+)
+def test_a_rerun_clears_an_outage_only_if_it_had_time_for_all_the_faults_before_it(
+    state: CampaignState, left_s: float, kept: str, valid: object
+) -> None:
+    finish_run(state, first_run(state), GOOD)
+    finish_starved_run(state)
+    faults, spec = start_rerun(state, left_s)
+    finish_run(state, state.waiting.pop().job, GOOD, spec=spec)
+    state.append("over", why=TIME_UP)
+    assert (faults, decide(state.plan, state.totals).valid) == (kept, valid)
+
+
+def test_the_faults_before_an_outage_are_replayed_even_if_the_first_rerun_was_lost(state: CampaignState) -> None:
+    first = finish_starved_run(state)
+    finish_run(state, state.waiting.pop().job, "", "failed")
+    assert retention.next_to_remove(state.totals, Retention(failing=0)) != first.id
+    assert start_rerun(state, 260)[0] == "f1 f2 f3"
+    finish_run(state, last := state.waiting.pop().job, GOOD)
+    assert f"(rerun as {last.id}: passed)" in decide(state.plan, state.totals).sentence
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_rerun", "valid"), [(True, True), (False, "unknown")])
+def test_every_output_names_the_outage_of_a_discarded_run(state: CampaignState, is_rerun: bool, valid: object) -> None:
+    finish_run(state, first_run(state), GOOD)
+    starved = finish_starved_run(state)
+    if is_rerun:
+        finish_run(state, state.waiting.pop().job, GOOD)
+    state.append("over", why=TIME_UP)
+
+    report.write(state.folder)
+    results, summary = read_results(state.folder), json.loads((state.folder / "summary.json").read_bytes())
+    junit = ET.parse(state.folder / "junit.xml").findall("testsuite[@name='verdict']/testcase")[0]
+    assert (summary["valid"], junit.find("error") is None) == (valid, is_rerun)
+    assert round(summary["by_system"][0]["longest"]["leaderless_s"], 2) == 3.55
+    printed = " ".join(terminal.result(results).split())
+    assert "up to 3.6 s without a leader (in a discarded run)" in printed
+    page, xml = (state.folder / "report.html").read_text(), ET.tostring(junit, "unicode")
+    named = f"{starved.id} (seed {starved.seed}) may have violated convergence, with up to 3.6 s without a leader"
+    for output in (printed, page, summary["summary"], xml, markdown.markdown(results).replace("\\", "")):
+        assert named in output
+
+
+def test_the_warnings_of_a_discarded_run_outlast_a_rerun_without_any(state: CampaignState) -> None:
+    first, rest = history("bad-acknowledged-value-lost", hindered={"n1": "its port is closed"}).split("\n", 1)
+    op = json.loads(first)
+    op["value"] |= {"unjudged": [name for name in catalog.guarantees() if name != "convergence"]}
+    assert finish_run(state, first_run(state), f"{json.dumps(op)}\n{rest}").verdict == "discarded"
+    finish_run(state, state.waiting.pop().job, GOOD)
+    verdict = decide(state.plan, state.totals)
+    rates = {warning.code: str(warning.rate) for warning in verdict.warnings}
+    assert (verdict.word, rates["lost-write"]) == ("warnings", "1 of 2 runs")
+
+
+@st.composite
+def outcomes(draw: st.DrawFn) -> JobOutcome:
+    """The outcome of a run that counts: passed, or inconclusive because it may have missed a deadline."""
+    leaderless_s, without_write_s, downtime_s = (draw(st.integers(0, 60)) for _ in range(3))
+    outcome = JobOutcome("passed", longest=LongestTimes(leaderless_s, None, without_write_s))
+    if draw(st.booleans()):
+        outcome.verdict = "inconclusive"
+    if lost := draw(st.integers(0, 3)):
+        outcome.warnings = {"lost-write": WarningCount(1, f"Lost {lost}.", "", (lost,), lost, 10)}
+    outcome.applications = {"api": ApplicationTotals(1, 0, downtime_s, 1, lost)}
+    return outcome
+
+
+def figures(runs: list[tuple[Job, JobOutcome]]) -> tuple[object, list[float]]:
+    """Returns the verdict of a campaign whose time was up after these runs, and figures for which more is worse."""
+    totals = Totals()
+    for job, outcome in [(make_job(0, canary=True), JobOutcome("failed")), *runs]:
+        totals.feed({"at": 1, "what": "plan", "job": msgspec.to_builtins(job)})
+        totals.feed({"at": 1, "what": "count", "id": job.id, "outcome": msgspec.to_builtins(outcome)})
+    totals.feed({"at": 1, "what": "over", "why": TIME_UP})
+    verdict = decide(PLAN_OF_ONE, totals)
+    (counts,) = (system.counts for system in verdict.systems)
+    api = counts.applications.get("api", ApplicationTotals())
+    found = [counts.longest.leaderless_s or 0, counts.longest.without_write_s or 0, api.downtime_s, api.lost]
+    for warning in verdict.warnings:
+        found += [warning.rate.failed / warning.rate.runs, warning.counted.lost, *warning.counted.extent]
+    return verdict.valid, found
+
+
+@pytest.mark.slow
+@given(others=st.lists(outcomes(), max_size=3), chosen=outcomes(), rerun=st.none() | outcomes())
+def test_discarding_a_run_never_improves_the_figures_and_only_a_rerun_improves_the_verdict(
+    others: list[JobOutcome], chosen: JobOutcome, rerun: JobOutcome | None
+) -> None:
+    runs = [(make_job(number), outcome) for number, outcome in enumerate(others, 3)]
+    if rerun:
+        runs.append((make_job(2, repeats=make_job(1).id, attempt=2), rerun))
+    discarded = msgspec.structs.replace(chosen, verdict="discarded", error="the hosts were overloaded")
+    if chosen.verdict == "inconclusive":
+        discarded.possibly_violated = ["convergence"]
+
+    valid_if_kept, if_kept = figures([(make_job(1), chosen), *runs])
+    valid, if_discarded = figures([(make_job(1), discarded), *runs])
+
+    assert all(after >= before for before, after in zip(if_kept, if_discarded, strict=True))
+    if rerun is None and valid_if_kept is not True:
+        assert valid is not True
+    if rerun and all(outcome.verdict == "passed" for outcome in (rerun, *others)):
+        assert valid is True
 
 
 def test_a_rerun_that_ran_out_of_time_does_not_replace_the_discarded_run(state: CampaignState) -> None:

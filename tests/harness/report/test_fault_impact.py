@@ -46,7 +46,7 @@ def test_a_campaign_counts_the_runs_with_fault_impact() -> None:
     assert not RunList().remarks
     outcomes = [JobOutcome("passed") for _ in range(3)]
     for outcome, path in zip(outcomes, (PASSED, INCONCLUSIVE, WITHOUT_IMPACT), strict=True):
-        outcome.note_checked(check(path))
+        outcome.note_findings(check(path))
     counts = RunList(CampaignRun(make_job(1), outcome) for outcome in outcomes)
     assert counts.remarks.startswith("In 2 runs, ")
     assert "In 1 of" in counts.remarks

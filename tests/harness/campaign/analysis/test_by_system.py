@@ -190,7 +190,8 @@ def test_a_passing_campaign_says_that_writes_were_lost_although_nobody_guarantee
         history.read_all(host, [], at=6)
     history.end(at=7)
     run = held("etcd 3.4.23")
-    run.note_checked(check(history.write(tmp_path / "history.jsonl")))
+    run.note_checked(verdict := check(history.write(tmp_path / "history.jsonl")))
+    run.note_findings(verdict)
     ending = terminal.result(read_results(counted_campaign(tmp_path / "n", TARGETS[:1], ("etcd", run))))
     assert "lost-write: Lost " in ending
     assert "whether writes are lost" not in ending

@@ -97,6 +97,19 @@ def test_a_campaign_does_not_pass_if_its_last_run_was_cut_short_after_an_overlap
     assert (verdict.valid, all(system.word == "passed" for system in verdict.systems)) == (valid, valid is True)
 
 
+@pytest.mark.parametrize("how", ["aborted", "failed"])
+def test_a_rerun_that_was_cut_short_after_an_overlap_does_not_replace_the_discarded_run(
+    state: CampaignState, how: str
+) -> None:
+    finish_run(state, first_run(state), "", "failed")
+    without_end = "".join(text(FAST_OVERLAP).splitlines(keepends=True)[:-1])
+    finish_run(state, state.waiting.pop().job, without_end, how)
+    assert [(bool(each.job.repeats), bool(each.job.confirms)) for each in state.waiting] == [
+        (True, False),
+        (False, True),
+    ]
+
+
 @pytest.mark.parametrize(("again", "word", "is_open"), [(OVERLAP, "failed", False), (CLEAN, "aborted", True)])
 def test_a_shortened_confirmation_can_confirm_an_overlap_but_not_clear_it(
     state: CampaignState, again: HistoryBuilder, word: str, is_open: bool
