@@ -247,7 +247,7 @@ class CampaignState:
         self._log_outcome(job, outcome)
         failure = None if job.canary else outcome.failure
         if failure and (group := self.totals.groups.get(failure.signature)):
-            if group.runs == 1:
+            if group.first_job == job.id:
                 self.follow_up(group)
             elif failure.folder and host_shrink.wants_other_run(group, job, self.plan):
                 self._plan_host_shrink(group, failure.folder)

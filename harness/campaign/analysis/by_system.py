@@ -190,10 +190,8 @@ class SystemResult(NamedTuple):
 
     @property
     def rate(self) -> Rate:
-        """How many of the runs failed. Runs whose violation was reproduced with normal timeouts count as failed too."""
-        suspected = self.counts.suspected
-        failed = self.counts.failed or (suspected.runs if suspected.came_back else 0)
-        return Rate(failed, self.counts.completed, self.speedup)
+        """How many of the runs failed."""
+        return Rate(self.counts.failed, self.counts.completed, self.speedup)
 
     @property
     def status(self) -> str:
@@ -386,7 +384,7 @@ def _impact_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str,
     others = {(catalog.guarantee_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.impact.items()}
     if origin(group) != group.id:  # its runs need not all have its signature's code
         return Counter(others)
-    first = {(signature.guarantee, signature.code): seen.runs}
+    first = {(signature.guarantee, signature.code): seen.runs - seen.without_first}
     return Counter({kind: n for kind, n in others.items() if kind[1] != signature.code} | first)
 
 
@@ -406,9 +404,6 @@ def results(
             its_failures = [failure for failure in distinct if target in failure.targets]
             word = "expected" if expected else "failed"
             outcome = describe_failures(its_failures, runs.completed, speedup)
-        elif runs.suspected.came_back:
-            word = "expected" if expected else "failed"
-            outcome = "These runs found a violation that was also reproduced with your normal timeouts."
         elif runs.promoted and not expected:
             word, outcome = "failed", f"Its runs had warnings that --fail-on names: {join_with_and(runs.promoted)}."
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:

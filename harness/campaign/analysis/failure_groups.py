@@ -7,7 +7,7 @@ Groups are numbered in the order of their first runs, so "g1" keeps its name whi
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -31,6 +31,8 @@ class Occurrences(msgspec.Struct):
     """The first failure, and each later one with a violation code that is new, in order."""
     impact: dict[str, int] = {}
     """Code of a violation -> number of these runs that had one."""
+    without_first: int = 0
+    """Number of these runs that had only later violations of the group (see `add_reproduced`)."""
 
 
 class FailureGroup(msgspec.Struct):
@@ -53,6 +55,8 @@ class FailureGroup(msgspec.Struct):
     """Where the first failure happened."""
     occurrences: dict[str, Occurrences] = {}
     """By target."""
+    first_job: str = ""
+    """The id of the run with the first failure."""
 
 
 Status = Literal["shrunk", "not-smaller", "not-reproduced", "out-of-time", "covered", "off", "failed"]
@@ -98,6 +102,16 @@ class FollowUp(msgspec.Struct):
     """
 
 
+class ReproducedRun(NamedTuple):
+    """A run with shortened timeouts whose unconfirmed violations also failed a run with normal timeouts."""
+
+    target: str
+    original: str
+    """The target that has the normal timeouts."""
+    codes: tuple[str, ...]
+    """The codes of those violations."""
+
+
 def groups_of(
     runs: Iterable[CampaignRun], follow_ups: Mapping[str, dict[str, dict[str, Any]]], removed: Collection[str]
 ) -> dict[Signature, FailureGroup]:
@@ -118,7 +132,7 @@ def groups_of(
                 continue
             name = f"g{len(groups) + 1}"
             group = FailureGroup(name, failure, job.target, job.servers, job.fault_set, at, worker=job.worker)
-            group.follow_ups = follow_ups.get(name, {})
+            group.follow_ups, group.first_job = follow_ups.get(name, {}), job.id
             groups[failure.signature] = group
         group = groups[failure.signature]
         group.runs += 1
@@ -126,6 +140,26 @@ def groups_of(
             group.folders.append(failure.folder)
         _add_occurrence(group.occurrences.setdefault(job.target, Occurrences()), failure)
     return groups
+
+
+def add_reproduced(groups: Iterable[FailureGroup], run: ReproducedRun) -> None:
+    """Counts a run with shortened timeouts in the group of the failure that reproduced its violation."""
+    alike = [
+        group
+        for group in groups
+        if run.original in group.occurrences and group.occurrences[run.original].impact.keys() & run.codes
+    ]
+    if not alike:  # there are more groups than `GROUPS_MAX`
+        return
+    group = next((each for each in alike if each.failure.signature.code in run.codes), alike[0])
+    group.runs += 1
+    # The run's own report calls its violation unproven, so the examples are those with normal timeouts.
+    examples = list(group.occurrences[run.original].notable)
+    seen = group.occurrences.setdefault(run.target, Occurrences(notable=examples))
+    seen.runs += 1
+    add_counts(seen.impact, dict.fromkeys(run.codes, 1))
+    if group.failure.signature.code not in run.codes:
+        seen.without_first += 1
 
 
 def _add_occurrence(seen: Occurrences, failure: Failure) -> None:

@@ -151,10 +151,10 @@ def _restricted_to(group: FailureGroup, guarantees: Collection[str | None]) -> F
         return replace(failure, impact=[text for text, _ in kept], codes=[code for _, code in kept])
 
     occurrences = {
-        target: Occurrences(
-            seen.runs,
-            [reduced(failure) for failure in seen.notable],
-            {code: runs for code, runs in seen.impact.items() if catalog.guarantee_of(code) in guarantees},
+        target: replace(
+            seen,
+            notable=[reduced(failure) for failure in seen.notable],
+            impact={code: runs for code, runs in seen.impact.items() if catalog.guarantee_of(code) in guarantees},
         )
         for target, seen in group.occurrences.items()
     }

@@ -258,5 +258,8 @@ class RunList:
         if count := self._count(lambda outcome: outcome.kept_unsynced):
             runs = plural(count, "run")
             sentences.append(f"In {runs}, unsynced data may have survived a power cut, so losing it was not tested.")
-        sentences += [self.fault_impact.sentence, self.suspected.sentence, self.misses.sentence]
+        reproduced = sum((each.suspected for each in self._outcomes if each.suspected.came_back), Suspected())
+        others = (each.suspected for each in self._outcomes if each.suspected.runs and not each.suspected.came_back)
+        unconfirmed = sum(others, Suspected())
+        sentences += [self.fault_impact.sentence, reproduced.sentence, unconfirmed.sentence, self.misses.sentence]
         return " ".join(filter(None, sentences))

@@ -81,7 +81,7 @@ class RunTables:
     @cached_property
     def rows(self) -> list[HostRunRow]:
         """Up to `ROWS_MAX` runs, oldest first. Old runs with the commonest target and verdict are left out first."""
-        runs = self._totals.runs
+        runs = self._totals.settled_runs
         alike: defaultdict[tuple[str, str], deque[int]] = defaultdict(deque)
         for position, run in enumerate(runs):
             alike[run.job.target, self._word(run)].append(position)
@@ -125,7 +125,7 @@ class RunTables:
 
     def _word(self, run: CampaignRun) -> str:
         """Returns a run's verdict for its row. A discarded run is "repeated" if superseded, or else "inconclusive"."""
-        return "repeated" if run.job.id in self._totals.superseded else run.outcome.counted_as
+        return "repeated" if run.is_superseded else run.outcome.counted_as
 
     def _row(self, run: CampaignRun) -> HostRunRow:
         """Returns a run's table row, with its verdict, length, counts, shortened summary, and folder if it was kept."""

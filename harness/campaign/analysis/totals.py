@@ -26,7 +26,13 @@ from onethrone.checker.scenarios import Reach
 from onethrone.checker.summary import Untestable
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp, groups_of
+from onethrone.harness.campaign.analysis.failure_groups import (
+    FailureGroup,
+    FollowUp,
+    ReproducedRun,
+    add_reproduced,
+    groups_of,
+)
 from onethrone.harness.campaign.analysis.reruns import DiscardedRuns, RepeatedRun, needs_rerun, repeated_runs
 from onethrone.harness.campaign.analysis.run_list import CampaignRun, RunList
 from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN, Coverage
@@ -118,6 +124,8 @@ class JournalState:
         self.pending: dict[str, PendingJob] = {}
         self.aborted: dict[str, Job] = {}
         """By id, the aborted runs that have not been planned again."""
+        self.originals: dict[str, str] = {}
+        """Target with shortened timeouts -> the target that confirms its violations, once a confirmation is planned."""
         self.planned = 0
         """Number of planned runs."""
         self.assigned: dict[str, int] = {}
@@ -205,6 +213,8 @@ class JournalState:
         if job.is_run:
             self.planned += 1
             self.aborted.pop(job.replaces, None)
+            if job.confirms:
+                self.originals |= {run.job.target: job.target for run in self.runs if run.job.id == job.confirms}
             if not (job.canary or job.is_boot_check or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.swarms[job.target].plan(job)
@@ -242,7 +252,8 @@ class Totals(JournalState):
     def feed(self, entry: dict[str, Any]) -> None:
         """Applies the next journal entry, and forgets the cached figures if it can change them."""
         super().feed(entry)
-        if entry["what"] in ("session", "count", "thin", "over"):
+        is_confirmation = entry["what"] == "plan" and entry["job"].get("confirms")
+        if is_confirmation or entry["what"] in ("session", "count", "thin", "over"):
             for name, attribute in vars(Totals).items():
                 if isinstance(attribute, cached_property):
                     vars(self).pop(name, None)
@@ -267,20 +278,29 @@ class Totals(JournalState):
     def superseded(self) -> set[str]:
         """The ids of the discarded runs that no longer count as inconclusive, usually because they were rerun."""
         is_time_up = self.stop_reason == TIME_UP
-        return {name for name, repeat in self.repeats.items() if repeat.is_superseded(is_time_up=is_time_up)}
+        names = {name for name, repeat in self.repeats.items() if repeat.is_superseded(is_time_up=is_time_up)}
+        return names - self.reproduced.keys()
+
+    @cached_property
+    def settled_runs(self) -> list[CampaignRun]:
+        """All of `runs`, updated with what later runs showed about them."""
+        return [self._settled(run) for run in self.runs]
+
+    def _settled(self, run: CampaignRun) -> CampaignRun:
+        """Returns a run's record with the results of reruns: it may be superseded, or have failed after all."""
+        outcome = run.outcome
+        if run.job.id in self.confirmations.rerun:
+            outcome = replace(outcome, suspected=replace(outcome.suspected, repeated=1))
+        if run.job.id in self.reproduced:
+            summary = f"FAILED: also reproduced with your normal timeouts. The run's own result was: {outcome.summary}"
+            suspected = replace(outcome.suspected, came_back=1, codes=self.reproduced[run.job.id].codes)
+            outcome = replace(outcome, verdict="failed", summary=summary, suspected=suspected)
+        return run._replace(outcome=outcome, is_superseded=run.job.id in self.superseded)
 
     @cached_property
     def overall(self) -> RunList:
-        """All runs except self-tests. A run with an unconfirmed violation includes the result of its confirmation."""
-        counted = []
-        for run in self.runs:
-            if run.job.canary:
-                continue
-            outcome = run.outcome
-            if result := self.confirmations.results.get(run.job.id):
-                outcome = replace(outcome, suspected=outcome.suspected + result)
-            counted.append(run._replace(outcome=outcome, is_superseded=run.job.id in self.superseded))
-        return RunList(counted, self._policy)
+        """All runs except self-tests."""
+        return RunList((run for run in self.settled_runs if not run.job.canary), self._policy)
 
     def of(self, *targets: str) -> RunList:
         """Returns the runs of these targets, without self-tests."""
@@ -312,7 +332,23 @@ class Totals(JournalState):
     @cached_property
     def groups(self) -> dict[Signature, FailureGroup]:
         """The groups of failed runs, in the order of their first failures."""
-        return groups_of([run for run in self.runs if not run.job.canary], self.follow_ups, self.removed)
+        groups = groups_of([run for run in self.runs if not run.job.canary], self.follow_ups, self.removed)
+        for run in self.reproduced.values():
+            add_reproduced(groups.values(), run)
+        return groups
+
+    @cached_property
+    def reproduced(self) -> dict[str, ReproducedRun]:
+        """By id, the runs that count as failed because their unconfirmed violations occurred with normal timeouts."""
+        runs = [run for run in self.runs if not run.job.canary]
+        proven = {(run.job.target, code) for run in runs if run.outcome.failure for code in run.outcome.failure.codes}
+        reproduced = {}
+        for job, outcome, *_ in runs:
+            original = self.originals.get(job.target, "")
+            codes = tuple(code for code in outcome.suspected.codes if (original, code) in proven)
+            if codes and outcome.verdict != "failed":
+                reproduced[job.id] = ReproducedRun(job.target, original, codes)
+        return reproduced
 
     def group(self, name: str) -> FailureGroup | None:
         """Returns the failure group with this id, such as "g1", or None if there is none."""

@@ -189,6 +189,7 @@ def _discarded_run_reasons(totals: Totals) -> Iterator[str]:
     """Yields at most one reason: too many runs were discarded, a seed was given up, or a rerun is outstanding."""
     lost, repeats = totals.lost, totals.repeats.values()
     count, started = lost.causes.total(), totals.overall.completed + len(totals.superseded)
+    settled = totals.superseded | totals.reproduced.keys()
     if lost.occasions > LOST_OCCASIONS_MAX and count > LOST_SHARE_MAX * started:
         cause, times = lost.causes.most_common(1)[0]
         how_many = "all" if times == count else f"{times:,}"
@@ -196,7 +197,7 @@ def _discarded_run_reasons(totals: Totals) -> Iterator[str]:
     elif lost.given_up:
         job, cause = lost.given_up[0].job, lost.given_up[0].outcome.error
         yield f"the run with seed {job.seed} was discarded {job.attempt} times, the last time because {cause}"
-    elif waiting := next((each for each in repeats if each.job.id not in totals.superseded), None):
+    elif waiting := next((each for each in repeats if each.job.id not in settled), None):
         yield str(waiting)
 
 
@@ -214,7 +215,7 @@ def _target_reasons(plan: CampaignPlan, totals: Totals, expected: frozenset[str]
     any_runs = totals.overall.runs
     for target in plan.targets:
         counts = totals.of(target.name)
-        if counts.failed or counts.suspected.came_back:
+        if counts.failed:
             continue
         runs, bug = counts.completed, totals.planted.get(target.name)
         if bug and runs:

@@ -9,6 +9,9 @@ in every run with shortened timeouts. So only some runs are confirmed:
 2.  Only one of these confirmations is open at a time. If another is due meanwhile, it goes to the next such run.
 3.  Once a type of violation has been reproduced, it needs no more confirmations.
 
+Once any run with normal timeouts has failed with a type of violation, all runs of the same system that had that
+violation count as failed, whether or not they were rerun. Otherwise a constant bug would look like a rare one.
+
 Example: 5,000 runs show an overlap. If it is never reproduced, 13 of them are rerun. If the first rerun reproduces it,
 no other run is rerun.
 """
@@ -68,7 +71,7 @@ class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
     repeated: RunsOfJob = 0
     """Number of reruns with normal timeouts that passed or failed."""
     came_back: RunsOfJob = 0
-    """Number of those reruns that reproduced the violation."""
+    """Number of the runs that count as failed, because their violation also occurred with normal timeouts."""
 
     @classmethod
     def of(cls, verdict: Verdict, folder: str) -> Suspected:
@@ -87,12 +90,14 @@ class Suspected(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def sentence(self) -> str:
-        """A description for the user. Empty if there are no such runs, or the violation was reproduced as a failure."""
-        if not self.runs or self.came_back:
+        """A description of these runs for the user, or an empty string if there are none."""
+        if not self.runs:
             return ""
         titles = [catalog.title_of(code) or f"{code.removeprefix(PREFIX)} was violated" for code in self.codes]
         what = join_with_and(titles)
-        if self.repeated:
+        if self.came_back:
+            result = "This was also reproduced with your normal timeouts, so it counts as a failure."
+        elif self.repeated:
             result = (
                 f"This was not reproduced in {plural(self.repeated, 'rerun')} with your normal timeouts, "
                 "so it does not count as a failure."
@@ -115,8 +120,8 @@ class Confirmations:
     def __init__(self) -> None:
         self.open: dict[str, Suspect] = {}
         """The runs whose confirmation has not been counted yet, by job id."""
-        self.results: dict[str, Suspected] = {}
-        """What the confirmations that passed or failed showed, by the id of the run that they reran."""
+        self.rerun: set[str] = set()
+        """The ids of the runs whose confirmation passed or failed."""
         self._seen: Counter[tuple[str, str]] = Counter()
         self._repeated: Counter[tuple[str, str]] = Counter()
         self._confirmed: set[tuple[str, str]] = set()
@@ -134,7 +139,6 @@ class Confirmations:
     def settle(self, name: str, codes: Collection[str], *, is_conclusive: bool = True) -> None:
         """Closes the confirmation of the `open` run `name`, given the violation `codes` that its rerun found."""
         job, suspected = self.open.pop(name)
-        came_back = {(job.target, code) for code in suspected.codes if code in codes}
-        self._confirmed |= came_back
+        self._confirmed |= {(job.target, code) for code in suspected.codes if code in codes}
         if is_conclusive:
-            self.results[name] = Suspected(repeated=1, came_back=int(bool(came_back)))
+            self.rerun.add(name)

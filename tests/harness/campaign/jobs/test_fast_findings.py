@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from xml.etree import ElementTree as ET
 
 import pytest
 from msgspec import to_builtins
@@ -18,7 +19,7 @@ from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations, Suspected
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.outputs import report
+from onethrone.harness.campaign.outputs import report, terminal
 from onethrone.harness.campaign.planning import confirmation
 from onethrone.harness.campaign.planning.plan import Target
 from onethrone.harness.campaign.state import CampaignState
@@ -26,7 +27,15 @@ from onethrone.harness.plan import written_schedule
 from tests.checker.history_builder import HistoryBuilder
 from tests.checker.lease_builder import handover
 from tests.checker.shared_histories import FAST_LEASE, outage
-from tests.support.campaign_folders import PLAN_OF_ONE, counted_campaign, fake_campaign, finish_run, first_run, make_job
+from tests.support.campaign_folders import (
+    PLAN_OF_ONE,
+    counted_campaign,
+    failing,
+    fake_campaign,
+    finish_run,
+    first_run,
+    make_job,
+)
 
 PLAN = replace(PLAN_OF_ONE, targets=(Target("fast", speedup=4, fast_variant_of="plain"), Target()))
 OVERLAP, CLEAN = handover(stops_at=25), handover()
@@ -68,7 +77,8 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     report.write(state.folder)
     summary = json.loads((state.folder / "summary.json").read_bytes())
     of_fast = next(system for system in summary["by_system"] if system["target"] == "fast")
-    assert (summary["valid"], of_fast["unconfirmed"], of_fast["suspected"]["codes"]) == (valid, 1, ["overlap"])
+    assert (summary["valid"], of_fast["suspected"]["codes"]) == (valid, ["overlap"])
+    assert (of_fast["failed"], of_fast.get("unconfirmed", 0)) == ((0, 1) if valid else (1, 0))
     assert of_fast["verdict"] == ("passed" if valid else "failed")
     assert ("o violations were found" in summary["summary"]) == valid
     assert sentence in (state.folder / "report.html").read_text()
@@ -95,6 +105,45 @@ def test_a_campaign_does_not_pass_if_its_last_run_was_cut_short_after_an_overlap
     state.append("over", why=TIME_UP)
     verdict = decide(PLAN, state.totals)
     assert (verdict.valid, all(system.word == "passed" for system in verdict.systems)) == (valid, valid is True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_confirmation", [True, False], ids=["in the confirmation", "in another run"])
+def test_every_run_with_a_violation_counts_as_failed_once_it_occurred_with_normal_timeouts(
+    state: CampaignState, is_confirmation: bool
+) -> None:
+    finish_run(state, first_run(state), text(FAST_OVERLAP))
+    normal = first_run(state)
+    finish_run(state, state.waiting.pop().job if is_confirmation else normal, text(OVERLAP))
+    assert any(each.job.group for each in state.waiting), "the failure is followed up"
+    for number, builder in enumerate((FAST_OVERLAP, FAST_CLEAN), 10):
+        state.append("plan", job=to_builtins(job := replace(make_job(number), target="fast")))
+        finish_run(state, job, text(builder))
+
+    report.write(state.folder)
+    summary = json.loads((state.folder / "summary.json").read_bytes())
+    (failure,) = summary["failures"]
+    assert (summary["total"]["failed"], failure["runs"], summary["groups"][0]["runs"]) == (3, 3, 3)
+    assert [(rate["failed"], rate["runs"]) for rate in failure["rates"]] == [(1, 1), (2, 3)]
+    junit = (state.folder / "junit.xml").read_text()
+    assert len(ET.fromstring(junit).findall("testsuite[@name='hosts']/testcase/failure")) == 3
+    for output in (terminal.result(read_results(state.folder)), (state.folder / "report.html").read_text(), junit):
+        assert "in 3 of 4 runs" in output
+
+
+def test_a_run_counts_only_for_the_violations_that_it_had_and_that_were_reproduced(tmp_path: Path) -> None:
+    runs = [("fast", JobOutcome("unconfirmed", suspected=Suspected(1, (code,)))) for code in ("overlap", "custom:x")]
+    runs.append(("plain", failing("worked-after-expiry", "overlap")))
+    results = read_results(counted_campaign(tmp_path / "nightly", PLAN.targets, *runs[:1]))
+    assert results.total.failed == 0
+    with closing(CampaignState(results.folder, PLAN, lambda _: None)) as state:
+        for number, (target, outcome) in enumerate(runs[1:], 10):
+            state.append("plan", job=to_builtins(job := replace(make_job(number), target=target)))
+            state.count(job, outcome)
+        (failure,) = decide(PLAN, state.totals).failures
+        assert (state.totals.overall.failed, state.totals.overall.unconfirmed) == (2, 1)
+    rates = {impact.code: [rate.failed for rate in impact.rates] for impact in failure.impact}
+    assert rates == {"overlap": [1, 1], "worked-after-expiry": [1, 0]}
 
 
 @pytest.mark.parametrize("how", ["aborted", "failed"])
@@ -206,12 +255,8 @@ def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
         verdict = decide(plan, state.totals)
     reasons = [gap.why for gap in read_results(folder).gaps]
     assert "except in the reruns that checked a violation" in reasons
-    assert [failure.rate for failure in verdict.failures] == ["1 of 1 run"]
+    assert [failure.rate for failure in verdict.failures] == ["1 of 1 run and 1 of 1 run with shortened timeouts"]
     assert (verdict.valid, verdict.inconclusive) == (expect == "violation", ())
     report.write(folder)
     page = (folder / "report.html").read_text()
-    assert ("also reproduced" in page, "0 of 1" in page, "with shortened timeouts, " in page) == (
-        True,
-        False,
-        False,
-    )
+    assert ("also reproduced" in page, "0 of 1" in page, "still pending" in page) == (True, False, False)

@@ -67,7 +67,7 @@ def test_an_overlap_of_a_fast_run_comes_back_at_the_users_own_lease(tmp_path: Pa
     assert result.returncode == 1, result.stdout + result.stderr
     campaign = next((tmp_path / "results").glob("*/*Z"))
     own, variant = json.loads((campaign / "summary.json").read_bytes())["by_system"]
-    assert (own["target"], own["failed"] > 0, variant["failed"]) == ("zombie", True, 0)
+    assert (own["target"], own["failed"] > 0, variant["failed"] > 0) == ("zombie", True, True)
     suspected = variant["suspected"]
     assert (suspected["codes"], suspected["repeated"], suspected["came_back"]) == (["overlap"], 1, 1)
     fast, repeat = (run_of(next(campaign.glob(f"runs/{name}/*/*Z"))) for name in ("h00001", "h00002"))
