@@ -235,7 +235,8 @@ class Trial:
         problems = []
         repeated = {run.repeats for run in self.runs if run.word not in ("", "aborted")}
         # The time may have been up before a discarded run could be rerun.
-        repeated |= {name for name, each in read_totals(folder).repeats.items() if each.job.attempt == 1}
+        first_attempts = (each for each in read_totals(folder).repeats.values() if each.job.attempt == 1)
+        repeated |= {each.job.id for each in first_attempts if not each.outcome.possibly_violated}
         counted = [run for run in self.runs if run.word and run.id not in repeated]
         summary = json.loads((folder / "summary.json").read_bytes())
         valid = not any(mode.breaks for mode in self.modes) or all(run.word != "inconclusive" for run in counted)
