@@ -16,7 +16,7 @@ The rules:
 7.  If a server loses its role or its leader, the last unrecognized warnings before that are kept. So are the first
     unrecognized warnings while it has no leader, or waits for a leadership transfer.
 8.  If a server loses its leader and immediately sees that leader working, the loss is undone. Only a lock was free.
-9.  Every server may have the same wildcard or loopback address. If a log begins again under such a name, it is
+9.  Every server may have the same wildcard address. If a log begins again under such a name, it is
     another server's log.
 
 Example: in `cat zk1.log zk2.log`, time goes backward where the second file begins. Its first lines name no writer, so
@@ -58,7 +58,7 @@ from onethrone.harness.systems.logs.log_formats import (
 )
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
-    is_local_address,
+    is_wildcard_address,
     printable,
     signature_of,
     trouble_in,
@@ -641,7 +641,7 @@ class _Splitter:
     def _part_of(self, writer: str) -> LogPart:
         """Returns the part of this writer, creating it if necessary, and detects interleaved servers."""
         part, current = self._parts.get(writer), self._part
-        if part is not None and is_local_address(writer) and self._begins_again(part):
+        if part is not None and is_wildcard_address(writer) and self._begins_again(part):
             part = None  # as in `cat a.log b.log`, where both servers log this address
         elif part is None and current is not None and current.writer is None and not self._begins_again(current):
             part, current.writer = current, writer

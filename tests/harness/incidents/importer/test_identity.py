@@ -72,3 +72,7 @@ def test_rabbitmq_nodes_on_localhost_are_two_servers(tmp_path: Path) -> None:
         "2031-03-04 10:0{0}:01.000000+00:00 [info] <0.1.0> queue 'q' in vhost '/': candidate -> leader in term: {0}\n"
     )
     assert import_texts(tmp_path, {"a": text.format(1), "b": text.format(2)}).leaders == [("a", 1), ("b", 2)]
+
+
+def test_a_log_with_a_loopback_address_that_was_appended_twice_is_one_server(tmp_path: Path) -> None:
+    assert len(import_texts(tmp_path, {"twice": 2 * vault(OLD_LEADER.format("127.0.0.1:1"))}).imported.servers) == 1
