@@ -11,7 +11,7 @@
 6.  If the servers state several cluster ids, each cluster becomes a group.
 7.  Candidates for different leases are different programs, even if they have the same host name.
 8.  In a sharded cluster, a server that was only ever a primary may belong to another shard. Its states are left out.
-9.  A wildcard address is not a name. Neither is a loopback address that several logs claim as their own.
+9.  A wildcard address is not a name.
 
 A host gets its name from the user, or else from its envelope, its lines or its file, in that order. If there are
 several files, a file name is preferred to an address or an opaque id.
@@ -30,7 +30,7 @@ from onethrone.checker.schema import RESERVED_NAMES
 from onethrone.harness import UsageError
 from onethrone.harness.incidents.importer.dates import DISORDER_NS
 from onethrone.harness.incidents.importer.parts import LogPart, PendingOp
-from onethrone.harness.systems.logs.log_parsing import is_local_address, is_wildcard_address
+from onethrone.harness.systems.logs.log_parsing import is_wildcard_address
 
 LOGGED_MAX, MENTIONED_MAX = 64, 32
 """Maximum number of servers that have a log, and of those that have none."""
@@ -99,21 +99,14 @@ def _has_own_leases(part: LogPart, parts: Sequence[LogPart]) -> bool:
     return bool(is_candidate) and any(other.groups and other.groups.keys().isdisjoint(part.groups) for other in parts)
 
 
-def _drop_shared_addresses(parts: Sequence[LogPart]) -> None:
-    """Removes the addresses that do not identify one server from the parts' writers and aliases, in place."""
-    claims: Counter[str | None] = Counter()
+def _drop_wildcard_addresses(parts: Sequence[LogPart]) -> None:
+    """Removes wildcard addresses, which identify no server, from the parts' writers and aliases, in place."""
     for part in parts:
-        claims.update({part.writer, *(name for names, is_self in part.aliases.items() if is_self for name in names)})
-
-    def is_shared(name: str) -> bool:
-        return is_wildcard_address(name) or (claims[name] > 1 and is_local_address(name))
-
-    for part in parts:
-        if part.writer is not None and is_shared(part.writer):
+        if part.writer is not None and is_wildcard_address(part.writer):
             part.writer = None
         aliases, part.aliases = part.aliases, {}
         for names, is_self in aliases.items():
-            kept = tuple(name for name in names if not is_shared(name))
+            kept = tuple(name for name in names if not is_wildcard_address(name))
             part.aliases[kept] = is_self or part.aliases.get(kept, False)
 
 
@@ -176,7 +169,7 @@ class IncidentCluster:
     """
 
     def __init__(self, parts: Sequence[LogPart]) -> None:
-        _drop_shared_addresses(parts)
+        _drop_wildcard_addresses(parts)
         self.servers = _servers(parts, _join_names(parts))
         self.logged = [server for server in self.servers if server.parts]
         self.is_sharded = len(self.logged) > 1 and getattr(parts[0].log_format, "is_sharded", False)

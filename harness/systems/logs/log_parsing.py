@@ -94,7 +94,6 @@ _FAILURES: dict[SymptomKind, re.Pattern[str]] = {
 }
 _ADDRESS = r"(?:\w+://|[\w.-]+@)?(?:{})(?::\d+)?"
 _WILDCARD = re.compile(_ADDRESS.format(r"0\.0\.0\.0|\*|\[[0:]+\]|::|(?=:\d)"))
-_LOOPBACK = re.compile(_ADDRESS.format(r"127(?:\.\d+){3}|localhost(?:\.localdomain)?|\[[0:]+:1\]|::1"))
 _GO_DURATION = re.compile(r"(\d{1,12}(?:\.\d{1,12})?)(h|ms|m|s|[µu]s|ns)")
 _UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 1e-3, "µs": 1e-6, "us": 1e-6, "ns": 1e-9}
 _ERROR_WORDS = re.compile(r"not defined|unknown|unrecognized|invalid|error|exception|fatal|panic", re.IGNORECASE)
@@ -211,11 +210,6 @@ def is_wildcard_address(name: str) -> bool:
     [True, True, True, False]
     """
     return _WILDCARD.fullmatch(name) is not None
-
-
-def is_local_address(name: str) -> bool:
-    """Returns True for a wildcard or loopback address, which servers on different machines may have in common."""
-    return is_wildcard_address(name) or _LOOPBACK.fullmatch(name) is not None
 
 
 def shorten(line: str, length_max: int) -> str:

@@ -9,7 +9,7 @@ import pytest
 from onethrone.harness.incidents.analysis.summarize import summarize_history
 from tests.harness.incidents.importer.logs import import_texts
 
-SHARED = ["[::]:8201", "0.0.0.0:8201", ":8201", "127.0.0.1:8201", "localhost:8201", "[::1]:8201"]
+SHARED = ["[::]:8201", "0.0.0.0:8201", ":8201"]
 OLD_LEADER = """\
 00:00.1 entering candidate state: node="Node at {0} [Candidate]" term=6
 00:00.2 entering leader state: leader="Node at {0} [Leader]"
@@ -34,7 +34,7 @@ def failovers(folder: Path, **logs: str) -> list[tuple[str | None, str | None, s
 
 
 @pytest.mark.parametrize("address", SHARED)
-def test_two_files_with_one_local_address_are_two_servers(tmp_path: Path, address: str) -> None:
+def test_two_files_with_one_wildcard_address_are_two_servers(tmp_path: Path, address: str) -> None:
     old, new = vault(OLD_LEADER.format(address)), vault(NEW_LEADER.format(address, "a.internal:8201"))
     assert failovers(tmp_path, a=old, b=new) == [("a", "b", "lost-quorum", 7)]
 
@@ -64,14 +64,6 @@ def test_peers_that_are_listed_with_a_wildcard_address_stay_apart(tmp_path: Path
     members = " ".join(f"{{Suffrage:Voter ID:{name} Address:0.0.0.0:8201}}" for name in "xyz")
     text = vault(f"00:00.0 initial configuration: index=1 servers=[{members}]\n" + OLD_LEADER.format("192.0.2.1:8201"))
     assert {"x", "y", "z"} <= import_texts(tmp_path, {"a": text}).imported.servers.keys()
-
-
-def test_rabbitmq_nodes_on_localhost_are_two_servers(tmp_path: Path) -> None:
-    text = (
-        "2031-03-04 10:0{0}:00.000000+00:00 [info] <0.1.0>  node           : rabbit@localhost\n"
-        "2031-03-04 10:0{0}:01.000000+00:00 [info] <0.1.0> queue 'q' in vhost '/': candidate -> leader in term: {0}\n"
-    )
-    assert import_texts(tmp_path, {"a": text.format(1), "b": text.format(2)}).leaders == [("a", 1), ("b", 2)]
 
 
 def test_a_log_with_a_loopback_address_that_was_appended_twice_is_one_server(tmp_path: Path) -> None:
