@@ -46,35 +46,35 @@ def _impairment(table: Table, kill: Op) -> str | None:
 
 
 def _is_fencing(table: Table, kill: Op) -> bool:
-    """Returns True if the probe killed a primary that was cut off from the majority.
+    """Returns True if the probe killed a primary that was isolated from the majority.
 
     Such a primary may still accept writes while another one takes over, so killing it prevents a split brain.
     CloudNativePG's liveness probe does that on purpose.
     """
     host = kill.value.host
     leads = table.when("leads", of=host).recorded
-    for cut_at, _ in _cut_off(table, host).overlapping(kubelet.last_probed_at(kill), kill.latest):
+    for isolated_at, _ in _isolation(table, host).overlapping(kubelet.last_probed_at(kill), kill.latest):
         # A voter that has stepped down needs no fencing. But an old primary goes on working after its label has moved.
-        since = cut_at if table.run.replication else kill.earliest
+        since = isolated_at if table.run.replication else kill.earliest
         if leads.touches(since, kill.latest):
             return True
     return False
 
 
-def _cut_off(table: Table, host: str) -> Intervals:
+def _isolation(table: Table, host: str) -> Intervals:
     """Returns when a host could not reach a majority of the members, or had lost most of the coordinators.
 
     A peer that is down or paused counts too, because no probe can tell that from a partition.
     """
     members, coordinators = set(table.run.voters), set(table.run.coordinators)
 
-    def is_cut_off(facts: frozenset[Fact]) -> bool:
+    def is_isolated(facts: frozenset[Fact]) -> bool:
         links = [{fact.host, fact.peer} for fact in facts if fact.kind == "drops"]
         lost = {fact.host for fact in facts if fact.kind != "drops"}.union(*(ends for ends in links if host in ends))
         lost.discard(host)
         return 2 * len(members & lost) >= len(members) or 2 * len(coordinators & lost) > len(coordinators)
 
-    return table.timeline(("drops", "down", "paused"), "recorded", is_cut_off).where()
+    return table.timeline(("drops", "down", "paused"), "recorded", is_isolated).where()
 
 
 def check_probes(table: Table, findings: Findings) -> None:
@@ -172,7 +172,7 @@ def _describe_kill(table: Table, kill: Op) -> str:
     host, probe, impairment = kill.value.host, kill.value.probe.describe(), _impairment(table, kill)
     if not impairment and _is_fencing(table, kill):
         leader = "primary" if table.run.replication else "leader"
-        return f"fencing: the {leader} {host} was cut off from the majority, and its {probe} killed it"
+        return f"fencing: the {leader} {host} was isolated from the majority, and its {probe} killed it"
     return f"the {probe} killed {host} while it was {impairment or 'running'}"
 
 

@@ -1,7 +1,7 @@
 """Reads what the schedule generator needs to know from the pods' specs.
 
-In the user's own namespace, a default run must not delete or kill anything that nothing will bring back. So it *spares*
-the pods each fault type from which one of them might not recover, and says why.
+In the user's own namespace, a default run must not delete or kill anything that nothing will bring back. So it leaves
+out each fault type from which a pod might not recover, and says why. These are the `spared` fault types.
 """
 
 from __future__ import annotations
