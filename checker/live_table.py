@@ -108,7 +108,7 @@ class LiveTable:
                     self._record.known_until = FOREVER
                 elif type(op.process) is int:
                     self._add_client_op(self._record, op)
-                elif op.f == "cpu-wait" and op.process != "nemesis":  # it changes no fact, so the table stays valid
+                elif op.f in ("cpu-wait", "cpu-use") and op.process != "nemesis":  # no fact changes, so keep the table
                     self._record.extend([op])
                 elif op.process == "nemesis" or (op.f not in IGNORED and not self._repeats_role(op)):
                     self._add_event(self._record, op)
@@ -257,7 +257,7 @@ class LiveTable:
         """
         table, record, then = self.table, self.table.record, self.table.last_time - memory_ns
         if not any(watch.needs_past for watch in self.applications.values()):
-            record.cpu_waits = [op for op in record.cpu_waits if op.time > then]
+            record.cpu_reports = [op for op in record.cpu_reports if op.time > then]
         if self._needs_past(table):
             return
         record.clients = [op for op in record.clients if not restarts.found_port_closed(op)][-1:] or record.clients[-1:]

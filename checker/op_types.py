@@ -9,6 +9,7 @@ from onethrone.checker.kubelet_op import KubeletOp
 from onethrone.checker.schema import (
     UNSORTED_REPORTS,
     ConnectedOp,
+    CpuUse,
     CpuWait,
     End,
     GroupLabel,
@@ -44,6 +45,7 @@ CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "service-started": ServiceEvent,
     "connected": ConnectedOp,
     "health": HealthOp,
+    "cpu-use": CpuUse,
     "kubelet": KubeletOp,
     "voters": VotersOp,
     "reconfigure": Reconfigure,

@@ -845,11 +845,21 @@ class Recovered(msgspec.Struct):
 
 
 class CpuWait(msgspec.Struct, frozen=True, gc=False):
-    """The value of `cpu-wait`: how the server spent the last `span_ns`, while other processes competed for the CPU."""
+    """The value of `cpu-wait`: how the server spent the last `span_ns`, if it was busy or had to wait for a CPU."""
 
     span_ns: Annotated[int, msgspec.Meta(gt=0, le=SECONDS_MAX * 10**9)]
     ran_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
-    waited_ns: Annotated[int, msgspec.Meta(gt=0, le=SECONDS_MAX * 10**9)]
+    waited_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
+
+
+class CpuUse(msgspec.Struct, frozen=True, gc=False):
+    """The value of `cpu-use`: who used the machine that all hosts share, in the last `span_ns`."""
+
+    span_ns: Annotated[int, msgspec.Meta(gt=0, le=SECONDS_MAX * 10**9)]
+    cores: Annotated[float, msgspec.Meta(gt=0)]
+    run_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
+    """The CPU time of the servers and of Onethrone's own processes."""
+    outside_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
 
 
 class Size(msgspec.Struct, frozen=True, gc=False):

@@ -58,7 +58,7 @@ class _Period(NamedTuple):
 
 def delay(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
     """Returns how much waiting for a CPU delayed these hosts, their coordinators and their services during `times`."""
-    return delay_of_only(table, _with_dependencies(table, hosts) if table.record.cpu_waits else hosts, times)
+    return delay_of_only(table, _with_dependencies(table, hosts) if table.record.cpu_reports else hosts, times)
 
 
 def delay_of_only(table: Table, hosts: frozenset[str], times: Intervals) -> CpuDelay:
@@ -66,7 +66,7 @@ def delay_of_only(table: Table, hosts: frozenset[str], times: Intervals) -> CpuD
 
     The result has the hosts that waited, the time lost, and the number of stalls long enough to look like a failure.
     """
-    if not table.record.cpu_waits or not times:
+    if not table.record.cpu_reports or not times:
         return CpuDelay([], 0, 0)
     since, until = times.spans[0][0], times.spans[-1][1]
     reports = [op for op in _overlapping(table, since, until) if op.process in hosts]
@@ -78,7 +78,7 @@ def delay_of_only(table: Table, hosts: frozenset[str], times: Intervals) -> CpuD
 
 def _overlapping(table: Table, since: int, until: int) -> list[Op]:
     """Returns the `cpu-wait` reports whose spans overlap the period from `since` to `until`."""
-    reports, longest_span_ns = _index(table.root).of(table.record.cpu_waits)
+    reports, longest_span_ns = _index(table.root).of(table.record.cpu_reports)
     first, end = (bisect_right(reports, time, key=attrgetter("time")) for time in (since, until + longest_span_ns))
     return [op for op in reports[first:end] if op.time - op.value.span_ns < until]
 

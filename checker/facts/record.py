@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Callable, Iterable
 from itertools import chain
+from operator import attrgetter
 
 from msgspec.structs import replace
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import CpuWait, End, InvalidValue, Reconfigure, RunOp
+from onethrone.checker.schema import CpuUse, CpuWait, End, InvalidValue, Reconfigure, RunOp
 
 
 class HistoryRecord:
-    """The validated ops of a history so far, sorted into lists by category. Each list is in history order.
+    """The validated ops of a history so far, sorted into lists by category. Most lists are in history order.
 
     Args:
         first: The first op of the history.
@@ -27,8 +29,10 @@ class HistoryRecord:
         self._parse_value = parse_value
         self.events: list[Op] = []
         """The ops of hosts, nemesis and controller that `checker.schema` has a type for, other than `run`."""
-        self.cpu_waits: list[Op] = []
-        """The ops `cpu-wait`.  A busy machine reports many, and they change no fact, so they are not among `events`."""
+        self.cpu_reports: list[Op] = []
+        """The ops `cpu-wait` and `cpu-use`, sorted by time. They change no fact, so they are not among `events`."""
+        self.longest_cpu_report_ns = 0
+        self._last_cpu_report = first
         self.remarks: list[Op] = []
         """The other ops of hosts, nemesis and controller, such as `status` and `complaint`, with untyped values."""
         self.clients: list[Op] = []
@@ -48,18 +52,18 @@ class HistoryRecord:
         self.run: RunOp = self.first.value
 
     def __len__(self) -> int:
-        return 1 + len(self.events) + len(self.cpu_waits) + len(self.remarks) + len(self.clients)
+        return 1 + len(self.events) + len(self.cpu_reports) + len(self.remarks) + len(self.clients)
 
     @property
     def last(self) -> Op:
         """The last op of the file."""
-        lasts = [*self.events[-1:], *self.cpu_waits[-1:], *self.remarks[-1:], *self.clients[-1:]]
+        lasts = [*self.events[-1:], self._last_cpu_report, *self.remarks[-1:], *self.clients[-1:]]
         return max([self.first, *lasts], key=lambda op: op.index)
 
     @property
     def recorded_until(self) -> int:
         """The time until which the controller was certainly recording, in ns. The last op may be a late report."""
-        ops = chain([self.first], self.events, self.cpu_waits, self.remarks, self.clients)
+        ops = chain([self.first], self.events, self.cpu_reports, self.remarks, self.clients)
         return max(op.earliest for op in ops)
 
     @property
@@ -88,13 +92,15 @@ class HistoryRecord:
                 raise InvalidValue(str(error), op.index) from None
 
     def _add(self, op: Op) -> None:
-        """Parses the value of a non-client op in place, and appends the op to `events`, `cpu_waits` or `remarks`."""
+        """Parses the value of a non-client op in place, and adds the op to `events`, `cpu_reports` or `remarks`."""
         if not self._parse_value(op, self.run):
             self.remarks.append(op)
             return
         kind = type(op.value)
-        if kind is CpuWait:
-            self.cpu_waits.append(op)
+        if kind is CpuWait or kind is CpuUse:
+            insort(self.cpu_reports, op, key=attrgetter("time"))
+            self.longest_cpu_report_ns = max(self.longest_cpu_report_ns, op.value.span_ns)
+            self._last_cpu_report = op
             return
         if kind is RunOp:
             raise InvalidValue('this is a second "run" op, but a history can contain only one run')

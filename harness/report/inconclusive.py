@@ -30,6 +30,10 @@ EXPLANATIONS = {
     ),
     "no-fault": ("No fault took effect.", "Enable faults, and run for long enough to inject at least one."),
     "starved": ("The hosts were short of CPU time.", _QUIETER),
+    "spinning": (
+        "The servers used up the CPU themselves.",
+        "Look for a busy loop. To get a verdict, give each server its own core.",
+    ),
     "clock-error": ("The timestamps from the hosts were too imprecise.", _QUIETER),
     "slow-boot": ("A server took too long to start.", f"Read its log. {_QUIETER}"),
     "old-history": (

@@ -129,6 +129,12 @@ class Recorder(Writer):
                 text = text[:NOTE_MAX].encode(errors="backslashreplace").decode()
                 self.note("controller", "info", custom.NOTE, {"text": text})
 
+    def append_sample(self, f: str, value: Any) -> None:
+        """Records a periodic measurement of the controller, unless reports are held back or the run has ended."""
+        with self._append_lock:
+            if self._held is None and not self._ended:
+                self.note("controller", "info", f, value)
+
     def append_client(
         self,
         process: int,

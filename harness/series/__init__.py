@@ -5,7 +5,6 @@ The commands `campaign`, `bisect`, `failover` and `shrink` are built on this pac
     runner       `Series`: executes runs in parallel, in a folder that a later command can resume
     process      `RunProcess`: one run in a child process. Polling never blocks, so a caller can poll several.
     pool         `LabPool`: decides how many labs this machine can handle at once
-    machine_load `LocalMachine`: measures the load from which the pool decides
     lab_grant    how a campaign shares its labs with the shrinks that it starts
     child        `ChildProcess`: any child process, with a deadline for its current step
     deadlines    the deadline for each phase of a run

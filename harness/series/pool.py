@@ -1,8 +1,8 @@
 """Decides when this machine has room for one more lab in parallel.
 
 A lab may need a fifth of a core or two cores. That depends on the system under test, its timeouts, and the machine. The
-pool therefore measures the load (`harness.series.machine_load`) instead of using a fixed number. It does not start runs
-itself. The caller asks it a few times a second:
+pool therefore measures the load (`harness.process.machine_load`) instead of using a fixed number. It does not start
+runs itself. The caller asks it a few times a second:
 
     while work:
         if pool.has_room(len(running)):
@@ -45,7 +45,7 @@ from statistics import fmean
 from typing import NamedTuple
 
 from onethrone.checker.plural import plural
-from onethrone.harness.series.machine_load import LocalMachine, MachineLoad
+from onethrone.harness.process.machine_load import LocalMachine, MachineLoad
 from onethrone.harness.terminal import progress
 
 # ---- how hard to drive the machine ----

@@ -8,7 +8,7 @@ So we count a wait only as far as the server got less than one whole CPU:
 
     in 500 ms                                    threads ran    threads waited    we report
     idle, or stuck, or stopped by a fault           1 ms            3 ms          nothing
-    eight threads spin on two idle cores         1000 ms         3000 ms          nothing
+    eight threads spin on two idle cores         1000 ms         3000 ms            0 ms
     one thread competes with busy loops           100 ms          400 ms          400 ms
     a booting JVM competes with busy loops        100 ms         1400 ms          400 ms
 
@@ -16,7 +16,7 @@ Even on an idle machine, a thread that wakes up waits for a moment. Five Go serv
 so often that these moments add up to most of the time, although no message is later than it would be on a LAN. So the
 first `WAKE_UP_NS` of each wait do not count.
 
-`checker.facts.cpu_waits` decides which delays these waits explain. A kernel without these counters reports nothing, and
+`checker.facts.cpu` decides which delays these waits explain. A kernel without these counters reports nothing, and
 then only `nemesis.injector.starvation` notices a busy host.
 """
 
@@ -33,6 +33,8 @@ SAMPLE_PERIOD_S = 0.5
 """Seconds between two samples. One sample of a JVM with 60 threads takes about a millisecond."""
 REPORTED_SHARE_MIN = 0.05
 """A wait for less than this share of the time is normal, and is not reported."""
+BUSY_SHARE_MIN = 0.5
+"""A server that runs for this share of the time is reported even if it did not wait, because it may be spinning."""
 WAKE_UP_NS = 250_000
 """The normal wait of a thread that wakes up. With two labs on two cores, we measured averages of up to 0.15 ms."""
 TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
@@ -63,7 +65,7 @@ class CpuWaitMeter:
         self._previous = take_sample([])
 
     def measure(self, pids: Collection[int]) -> dict[str, int] | None:
-        """Returns the fields of a `cpu-wait` event for the time since the last call, or None if the wait was short."""
+        """Returns the fields of a `cpu-wait` event for the time since the last call, or None for a quiet server."""
         before, self._previous = self._previous, take_sample(pids)
         return wait_between(before, self._previous)
 
@@ -82,7 +84,7 @@ def take_sample(pids: Collection[int]) -> Sample:
 
 
 def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
-    """Returns the fields of a `cpu-wait` event for the time between two samples, or None if the wait was short."""
+    """Returns the fields of a `cpu-wait` event for the time between two samples, or None for a quiet server."""
     span_ns = after.time_ns - before.time_ns
     ran_ns = waited_ns = normal_ns = 0
     for thread, now in after.threads.items():
@@ -103,7 +105,9 @@ def wait_between(before: Sample, after: Sample) -> dict[str, int] | None:
         waited_ns += waited_ns * exited_ns // ran_ns
         ran_ns += exited_ns
 
-    waited_ns = min(waited_ns - normal_ns, span_ns - ran_ns)
-    if waited_ns <= REPORTED_SHARE_MIN * span_ns:
+    waited_ns = max(0, min(waited_ns - normal_ns, span_ns - ran_ns))
+    # A process that was just attached brings along the CPU time of its whole life.
+    is_busy = BUSY_SHARE_MIN * span_ns < ran_ns <= (len(after.threads) + 1) * span_ns
+    if waited_ns <= REPORTED_SHARE_MIN * span_ns and not is_busy:
         return None
     return {"span_ns": span_ns, "ran_ns": ran_ns, "waited_ns": waited_ns}

@@ -6,7 +6,7 @@ import itertools
 import random
 from typing import NamedTuple
 
-from onethrone.harness.series.machine_load import LocalMachine, MachineLoad
+from onethrone.harness.process.machine_load import LocalMachine, MachineLoad
 from onethrone.harness.series.pool import LabPool
 
 GB = 1 << 30

@@ -21,7 +21,7 @@ from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, local_ensembles
 from onethrone.harness.campaign.planning.rotation import targets_on
-from onethrone.harness.series import machine_load
+from onethrone.harness.process import machine_load
 from onethrone.harness.series.child import last_line
 from onethrone.harness.series.process import RunProcess, ending_of
 from onethrone.harness.series.record import RunRecord

@@ -21,7 +21,8 @@ from statistics import fmean
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.plan.schema import Plan, host_names, service_hosts, system_of
-from onethrone.harness.series import machine_load, pool
+from onethrone.harness.process import machine_load
+from onethrone.harness.series import pool
 
 CONTROLLER_CORES, HOST_CORES = 0.1, 0.05
 FAULT_CPU_S, JVM_FAULT_CPU_S = 0.12, 0.45

@@ -21,8 +21,9 @@ from onethrone.harness.campaign.planning import lab_cost, rotation
 from onethrone.harness.campaign.planning.first_runs import labs_at_start, starting_at_once
 from onethrone.harness.campaign.planning.plan import CampaignPlan, local_ensembles, sizes_on
 from onethrone.harness.campaign.planning.time_limits import RunLength
+from onethrone.harness.process import machine_load
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
-from onethrone.harness.series import machine_load, pool
+from onethrone.harness.series import pool
 from onethrone.harness.systems import registry
 
 RUNS_MAX = 20_000

@@ -63,4 +63,4 @@ def _rank(op: Op) -> int:
     is_leader = op.f in ("act", "lead") or (op.f == "state" and bool(as_dict(op.value).get("established")))
     if op.process in ("nemesis", "controller") or is_leader:
         return _IMPORTANT
-    return _REQUEST if isinstance(op.process, int) or op.f == "cpu-wait" else _REST
+    return _REQUEST if isinstance(op.process, int) or op.f in ("cpu-wait", "cpu-use") else _REST

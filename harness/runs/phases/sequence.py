@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from onethrone.harness import HarnessError
+from onethrone.harness.runs.cpu_use import recording_cpu_use
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.faults.loads import Loads
@@ -41,6 +42,8 @@ def run_phases(
     why_incomplete: str | None = "it was interrupted"
     try:
         context.recorder.on_phase = context.deployment.on_phase
+        if context.plan.hosts.make.partition(":")[0] == "lab":
+            resources.enter_context(recording_cpu_use(context.recorder))
         start_cluster(context, releases)
         workload = create_built_in_workload(context)
         if not workload and not live:  # a live cluster's custom workload runs in the test's process

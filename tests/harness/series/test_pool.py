@@ -8,8 +8,8 @@ from statistics import fmean, median
 
 import pytest
 
-from onethrone.harness.series import machine_load
-from onethrone.harness.series.machine_load import LocalMachine
+from onethrone.harness.process import machine_load
+from onethrone.harness.process.machine_load import LocalMachine
 from onethrone.harness.series.pool import BUSY, OVERLOAD_FACTOR, QUEUE_MAX
 from tests.support.model_machine import Model, System
 

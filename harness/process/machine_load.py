@@ -52,7 +52,9 @@ def usable_cores() -> float:
 class LocalMachine:
     """Measures the cores and the memory that this process may use, within the limits of its container."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, counts_niced: bool = False) -> None:
+        """Niced processes yield to us, so their time counts as free, unless we are niced too or `counts_niced`."""
+        self._counts_niced = counts_niced or os.nice(0) > 0
         self._cpus = {f"cpu{number}" for number in os.sched_getaffinity(0)}
         self.cores = usable_cores()
         self._counters = self._read_counters()
@@ -69,14 +71,11 @@ class LocalMachine:
         return MachineLoad(busy_cores, now.queue_per_core, _available_bytes())
 
     def _read_counters(self) -> _Counters:
-        """Reads the CPU counters of the machine and of our cgroup.
-
-        Time spent on niced processes counts as free, because they yield to us, unless this process is niced too.
-        """
+        """Reads the CPU counters of the machine and of our cgroup."""
         rows = {name: words for name, *words in map(str.split, Path("/proc/stat").read_text().splitlines())}
         ours = [[int(word) for word in words[:8]] for name, words in rows.items() if name in self._cpus]
         free = sum(idle + iowait for _, _, _, idle, iowait, *_ in ours)
-        if os.nice(0) <= 0:
+        if not self._counts_niced:
             free += sum(nice for _, nice, *_ in ours)
         other_threads = max(0, int(rows.get("procs_running", ["0"])[0]) - 1)
         queue_per_core = other_threads / (os.cpu_count() or 1)
