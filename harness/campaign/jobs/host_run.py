@@ -53,7 +53,15 @@ from onethrone.harness.series import pool
 from onethrone.harness.series.child import exit_reason
 from onethrone.harness.series.process import Ending, ending_of
 
-COMPACT_FILES = ("results.json", "report.html", "schedule.json", "history.jsonl.gz", "*.toml", "*.files")
+COMPACT_FILES = (
+    "results.json",
+    "log-baseline.json",
+    "report.html",
+    "schedule.json",
+    "history.jsonl.gz",
+    "*.toml",
+    "*.files",
+)
 """The files that are kept of a passing run. The last two patterns match its plan, and its system file with its inputs.
 """
 
@@ -215,6 +223,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     """
     from onethrone.harness.incidents.report.hooks import INCIDENTS
     from onethrone.harness.report.outputs.page import report_run, system_and_version
+    from onethrone.harness.report.server_logs import baseline
+    from onethrone.harness.report.violations import span_of
 
     outcome.summary, outcome.words = verdict.summary, verdict.words
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
@@ -230,6 +240,9 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     if not (run / "results.json").exists():
         with warn_on_error(f"{run}: cannot write results.json"):
             verdict_file.write(verdict, run / "results.json")
+    if verdict.valid is True:
+        with warn_on_error(f"{run}: cannot write {baseline.FILE_NAME}"):
+            baseline.save(run, map(span_of, verdict.warnings))
     # A run with warnings keeps its logs, because somebody may want to investigate or pack it.
     passed = outcome.word == "passed" and not (job.bug or outcome.reported_errors)
     if passed or job.is_boot_check or not (run / "report.html").exists():  # a boot check was moved after its report

@@ -35,7 +35,7 @@ PROOF_REACH, CITED_REACH, LEADER_REACH, OTHER_REACH = 64, 16, 4, 1
 GROWTH = (0, *(1 << power for power in range(18)))
 """The factors by which the reaches are multiplied, in successive rounds."""
 
-ESTIMATED, PROOF = 4, 8
+ESTIMATED, PROOF, OWN = 4, 8, 16
 """The flags of a row, which are added to the index of its level."""
 
 
@@ -59,6 +59,8 @@ class LogExcerpt(NamedTuple):
     links_are_inferred: bool
     has_estimates: bool
     has_services: bool
+    own_lines: int
+    """The number of included lines that our own polls and clients caused, which are hidden at first."""
     packed: str
     """The compressed rows, which `static/log_rows.js` reads."""
 
@@ -97,7 +99,7 @@ def excerpt(logs: ServerLogs, timeline: Timeline, violations: Sequence[Violation
     bytes_max = TEXT_BYTES_MAX
     while True:
         kept = _choose(logs.files, moments, bytes_max)
-        rows = list(merge(*(_rows(n, file, kept[file], set(proofs)) for n, file in enumerate(logs.files))))
+        rows = list(merge(*(_rows(logs, n, kept[file], set(proofs)) for n, file in enumerate(logs.files))))
         packed = deflated(_columns(logs, rows))
         if len(packed) <= PACKED_BYTES_MAX or not any(row.text for row in rows):
             break
@@ -112,7 +114,8 @@ def excerpt(logs: ServerLogs, timeline: Timeline, violations: Sequence[Violation
     inferred = any(file in logs.inferred for file, _ in logs.sources.values())
     has_estimates = any(row.flags & ESTIMATED for row in rows)
     has_services = any(file.host not in timeline.transitions for file in logs.files)
-    return LogExcerpt(files, hosts, frozenset(logs.sources), inferred, has_estimates, has_services, packed)
+    own_lines = sum(1 for row in rows if row.flags & OWN)
+    return LogExcerpt(files, hosts, frozenset(logs.sources), inferred, has_estimates, has_services, own_lines, packed)
 
 
 def _moments(
@@ -178,15 +181,21 @@ def _choose(
     return kept
 
 
-def _rows(index: int, file: ServerLogFile, kept: bytearray, proofs: set[tuple[ServerLogFile, int]]) -> Iterator[_Row]:
+def _rows(logs: ServerLogs, index: int, kept: bytearray, proofs: set[tuple[ServerLogFile, int]]) -> Iterator[_Row]:
     """Yields the viewer's rows for the file at `index`: one for each kept line, and one for each gap."""
+    file = logs.files[index]
+    with_ops = {row for source, row in logs.sources.values() if source is file}
     for is_kept, group in groupby(range(len(file)), key=kept.__getitem__):
         rows = list(group)
         if not is_kept:
             yield _Row(file.times[rows[0]], index, rows[0] + 1, 0, len(rows))
             continue
+        is_own = False
         for row, line in zip(rows, lines_of(file, rows), strict=False):
             flags = file.levels[row] + (ESTIMATED if line.estimated else 0) + (PROOF if (file, row) in proofs else 0)
+            is_own = (is_own and line.text[:1].isspace()) or logs.own_lines.includes(line.message)  # with its stack
+            if is_own and row not in with_ops:
+                flags += OWN
             prefix = line.text.removesuffix(line.message)
             # JavaScript and Python may disagree on the length of non-ASCII text, so send the message itself then.
             message = len(prefix) if prefix != line.text and prefix.isascii() else line.message

@@ -28,11 +28,13 @@ from onethrone.harness.report.server_logs.candidate_log import readable_line
 from onethrone.harness.report.server_logs.log_file import ERROR, ServerLogFile
 from onethrone.harness.report.server_logs.log_matching import Matcher, ServerOp, server_op
 from onethrone.harness.report.server_logs.log_times import Evidence, LogClock, Span, Window, zone_offset
+from onethrone.harness.report.server_logs.own_lines import OwnLines
 from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems.logs import log_layout
 from onethrone.harness.systems.logs.log_formats import Level
 from onethrone.harness.systems.logs.log_layout import LEVELS
+from onethrone.harness.systems.toml_system.commands_on_host import LOG_MAX
 from onethrone.harness.timeline.timeline import Timeline
 
 TEXT_LENGTH_MAX = 1_000
@@ -89,11 +91,15 @@ class ServerLogs:
     """The logs of all servers in a run. Feed it every op in file order, and then call `read` to load the lines."""
 
     def __init__(self) -> None:
+        self.folder: Path | None = None
         self.files: list[ServerLogFile] = []
         self.sources: dict[int, tuple[ServerLogFile, int]] = {}
         """The file and row that each op came from, by op index."""
         self.inferred: set[ServerLogFile] = set()
         """The files whose lines were matched with ops afterwards, not recorded."""
+        self.incomplete: set[str] = set()
+        """The hosts of which some lines are missing, or have no known time."""
+        self.own_lines = OwnLines()
         self.cited: list[LogLine] = []
         self.notes: list[str] = []
         self._ops: defaultdict[str, list[ServerOp]] = defaultdict(list)
@@ -101,6 +107,7 @@ class ServerLogs:
 
     def feed(self, op: Op) -> None:
         """Remembers the op if it may have come from a log line, so that `read` can find that line."""
+        self.own_lines.feed(op)
         if (op.process, op.f) == ("controller", "run"):
             self._is_simulated = as_dict(op.value).get("simulated") is True
         elif isinstance(op.process, str) and not self._is_simulated and (candidate := server_op(op)) is not None:
@@ -153,6 +160,7 @@ class ServerLogs:
         """Indexes and dates the logs in a run's folder, if there is one. Unreadable files are listed in `notes`."""
         if folder is None:
             return
+        self.folder = folder
         batches: defaultdict[tuple[str, str], list[log_index.LogBatch]] = defaultdict(list)
         for batch in islice(log_index.read(folder), BATCHES_MAX):
             batches[batch.host, batch.file].append(batch)
@@ -172,12 +180,14 @@ class ServerLogs:
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
                     evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
             except OSError as error:
+                self.incomplete.add(host)
                 self.notes.append(visible(f"Could not read {path}: {error.strerror}."))
         offsets = (known.true_offset(file) for file, known in evidence.items() if file.name != _EVENTS)
         usual_offset = next((offset for offset in offsets if offset is not None), None)
         for file, known in evidence.items():
             LogClock(file, known, usual_offset).date_lines()
             if file in self.inferred and not file.has_stamps:
+                self.incomplete.add(file.host)
                 file.estimated = bytearray(b"\1" * len(file))
         self._note_missing(folder, timeline)
         self._ops.clear()
@@ -204,6 +214,7 @@ class ServerLogs:
         names = [name for name, packed in logs.items() if not packed]
         names = sorted({*names, *known}, key=lambda name: (name not in known, len(name), name))[:FILES_MAX]
         if left_out := sorted(logs.keys() - names):
+            self.incomplete.add(host)
             self.notes.append(visible(f"These log files from {host} were skipped: {', '.join(left_out[:FILES_MAX])}."))
         return sorted(names, key=lambda name: name == _EVENTS)
 
@@ -225,6 +236,8 @@ class ServerLogs:
         self.files.append(file)
         if not file.is_complete:
             self.notes.append(visible(f"Only the first {thousands(len(file))} lines of {file.path} were read."))
+        if _is_truncated(file, batches):
+            self.incomplete.add(file.host)
         ops, skews = self._ops[file.host], _skews(timeline, file.host)
         run = (ops[0].time if ops else 0, timeline.now)
         if self._is_simulated:  # the simulator stamps lines with the run's time, and logs no state
@@ -288,6 +301,13 @@ def _recorded(file: ServerLogFile, batches: Iterable[log_index.LogBatch]) -> tup
     return [window for window, _ in kept], rows
 
 
+def _is_truncated(file: ServerLogFile, batches: Sequence[log_index.LogBatch]) -> bool:
+    """Returns True if a log was read only in part, reached the size limit on its host, or lacks lines that we saw."""
+    if not file.is_complete or file.offsets[-1] >= LOG_MAX:
+        return True
+    return any(bisect_left(file.offsets, last.offset) + last.count > len(file) for last in batches[-1:])
+
+
 def _skews(timeline: Timeline, host: str) -> list[Span]:
     """Returns the periods in which the host may have had a clock fault."""
     faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.affected("clock"))
@@ -299,11 +319,16 @@ def lines_of(file: ServerLogFile, rows: Sequence[int]) -> Iterator[LogLine]:
     host, path = visible(file.host), visible(file.path)
     with contextlib.suppress(OSError):
         for row, data in zip(rows, file.read(rows), strict=True):
-            raw = _COLOR.sub("", data.decode(errors="backslashreplace"))
+            raw = decoded(data)
             text = readable_line(raw) if file.is_candidate else raw
             shown, message = (_for_display(part, file.size_of(row)) for part in (text, log_layout.message(text)))
             level, estimated = LEVELS[file.levels[row]], bool(file.estimated[row])
             yield LogLine(host, path, row + 1, file.times[row], estimated, level, shown, message, text != raw)
+
+
+def decoded(line: bytes) -> str:
+    """Returns the text of a line, without its colors."""
+    return _COLOR.sub("", line.decode(errors="backslashreplace"))
 
 
 def _for_display(text: str, size: int) -> str:

@@ -6,6 +6,7 @@ import { element } from './elements.js';
 export const LEVELS = ['error', 'warn', 'info', 'debug'];
 const ESTIMATED = 4;
 const PROOF = 8;
+const OWN = 16;
 
 /* For each file, `numbers` has its line numbers and `rows` the matching row indexes. `ops` has the indexes of its ops,
    and `sources` the line number of each op. */
@@ -40,6 +41,7 @@ export const lineAt = (row) => {
     level: LEVELS[flags % ESTIMATED],
     isEstimated: Boolean(flags & ESTIMATED),
     isProof: Boolean(flags & PROOF),
+    isOwn: Boolean(flags & OWN),
     missing: logs.missing[row],
     op: logs.op[row],
     text,
@@ -48,8 +50,8 @@ export const lineAt = (row) => {
 };
 
 /* Returns the rows of these `hosts` that match `pattern`, if one is given. `level` is the index of the least severe
-   level to show, or 'ops' for only the lines that became ops. */
-export const rowsWith = (hosts, level, pattern) => {
+   level to show, or 'ops' for only the lines that became ops. `withOwn` adds those of our polls and clients. */
+export const rowsWith = (hosts, level, pattern, withOwn) => {
   const isShown = logs.files.map((file) => hosts.has(file.host));
   const lowest = Number(level);
   const hasLevel = (row) => (level === 'ops' ? logs.op[row] >= 0 : logs.flags[row] % ESTIMATED <= lowest);
@@ -57,7 +59,7 @@ export const rowsWith = (hosts, level, pattern) => {
   const hasText = (row) => matches(logs.text[row]) || matches(logs.message[row]);
   const rows = [];
   for (let row = 0; row < logs.t.length; row++) {
-    if (!isShown[logs.file[row]]) continue;
+    if (!isShown[logs.file[row]] || (logs.flags[row] & OWN && !withOwn)) continue;
     if (logs.missing[row] ? !pattern && lowest >= 2 : hasLevel(row) && (!pattern || hasText(row))) rows.push(row);
   }
   return rows;

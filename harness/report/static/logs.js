@@ -20,7 +20,7 @@ const state = { rows: [], times: [], pattern: null, selected: -1, instant: 0, mu
 const counted = (n) => `${n.toLocaleString('en-US').replaceAll(',', '\u202f')} ${n === 1 ? 'line' : 'lines'}`;
 const timeOf = (line) => `${line.isEstimated ? '≈ ' : ''}${timestamp(line.t)}`;
 const hostLabel = (name) => withRole(run.hosts.find((host) => host.name === name) ?? { name });
-const hostBoxes = () => [...document.querySelectorAll('#log-filters [type="checkbox"]')];
+const hostBoxes = () => [...document.querySelectorAll('#log-filters [name="host"]')];
 const rowsInSight = () => Math.floor(list.clientHeight / state.rowHeight);
 const selectedPosition = () => {
   const position = lastAtMost(state.rows, state.selected);
@@ -110,13 +110,14 @@ const filter = () => {
   const query = byId('log-search').value;
   const hosts = new Set(hostBoxes().flatMap((box) => (box.checked ? [box.value] : [])));
   state.pattern = query ? new RegExp(`(${query.replace(/[^\w\s]/g, '\\$&')})`, 'i') : null;
-  state.rows = rowsWith(hosts, byId('log-level').value, state.pattern);
+  state.rows = rowsWith(hosts, byId('log-level').value, state.pattern, byId('log-own')?.checked);
   state.times = state.rows.map((row) => logs.t[row]);
   byId('log-count').textContent = counted(state.rows.reduce((n, row) => n + !logs.missing[row], 0));
   redraw();
 };
 const clearFilters = () => {
   for (const box of hostBoxes()) box.checked = true;
+  if (lineAt(state.selected).isOwn) byId('log-own').checked = true;
   byId('log-level').selectedIndex = 0;
   byId('log-search').value = '';
   filter();

@@ -150,3 +150,16 @@ def test_hostile_lines_are_inert(open_report: Open, tmp_path: Path) -> None:
     expect(page.locator("#log-detail")).to_contain_text("bytes in total")
     assert page.evaluate("document.documentElement.scrollWidth") <= 390
     assert (tmp_path / "report.html").stat().st_size < 1e6
+
+
+def test_our_own_lines_are_hidden_until_the_reader_asks_for_them(open_report: Open, tmp_path: Path) -> None:
+    log = run_of(a_minute(), tmp_path, routine_lines=0) / "n1/server.log"
+    log.write_text('onethrone> {"answer": "a poll"}\n' + log.read_text())
+    page = open_report(log.parents[1], PASSED)
+    page.fill("#log-search", "a poll")
+    expect(page.locator("#log-count")).to_have_text("0 lines")
+    page.get_by_label("Test traffic (1)").check()
+    expect(page.locator("#log-count")).to_have_text("1 line")
+    page.get_by_label("Test traffic (1)").uncheck()
+    page.evaluate("location.hash = '#log-n1/server.log:1'")
+    expect(page.locator('.log-row[aria-selected="true"]')).to_contain_text("a poll")
