@@ -33,7 +33,7 @@ from onethrone.harness.report.server_logs.baseline import LogBaseline, LoggedFai
 from onethrone.harness.report.server_logs.failover_periods import SLACK_NS, FailoverPeriod
 from onethrone.harness.report.server_logs.log_times import Span
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
-from onethrone.harness.report.server_logs.template_index import Occurrences, TemplateIndex
+from onethrone.harness.report.server_logs.template_index import TemplateIndex, TemplateLines
 from onethrone.harness.timeline.timeline import Timeline
 
 UNUSUAL_MAX, MISSING_MAX = 4, 3
@@ -120,7 +120,7 @@ class LogComparer:
 
     def _unusual(self, span: Span, failures: Intervals) -> Iterator[UnusualMessage]:
         """Yields the unusual messages of a period, the most telling first."""
-        inside: defaultdict[str, list[Occurrences]] = defaultdict(list)
+        inside: defaultdict[str, list[TemplateLines]] = defaultdict(list)
         lines: Counter[str] = Counter()
         for found in self._index.during(span):
             if found.file.host in self._index.complete:

@@ -27,7 +27,7 @@ _THINNED = b"(Onethrone suppresses repeats"
 """How the line begins that says that a container's log was filtered."""
 
 
-class Occurrences(NamedTuple):
+class TemplateLines(NamedTuple):
     """The lines with one template in one file, during some period."""
 
     template: str
@@ -93,7 +93,7 @@ class TemplateIndex:
             return None
         return sys.intern(template(message, self._names)) or None
 
-    def during(self, span: Span) -> list[Occurrences]:
+    def during(self, span: Span) -> list[TemplateLines]:
         """Returns what each file has of each template in a period, in the order of their first lines."""
         found = []
         for file, templates in self._templates.items():
@@ -101,7 +101,7 @@ class TemplateIndex:
             # A Counter keeps the order of first appearance, so each search continues where the last one ended.
             for text, lines in Counter(filter(None, templates[row : bisect_right(file.times, span[1])])).items():
                 row = templates.index(text, row)
-                found.append(Occurrences(text, file, row, lines))
+                found.append(TemplateLines(text, file, row, lines))
         return sorted(found, key=lambda occurrences: occurrences.time)
 
     def counts_outside(self, periods: Intervals) -> Counter[str]:
