@@ -17,7 +17,7 @@ The rules:
     skip faults if they fall behind. Whatever is still going later is stopped (`harness.campaign.planning.time_limits`).
 5.  A discarded run (`harness.campaign.jobs.host_run`) is rerun with the same seed. The rerun's verdict counts instead.
     If the run may have had a violation, the rerun repeats the faults that led to it (`planning.confirmation`).
-6.  A run that the campaign aborted does not count, and is the first run of the next session.
+6.  A run that the campaign aborted has no verdict, and is the first run of the next session.
 7.  Some runs that found an unconfirmed violation with shortened timeouts are rerun with normal timeouts
     (`harness.campaign.jobs.fast_findings`).
 8.  Time in which the controller was suspended counts toward no child's deadline.

@@ -51,11 +51,21 @@ class RepeatedRun(NamedTuple):
         run, outcome = f"run {self.job.id} (seed {self.job.seed})", self.outcome
         if outcome.possibly_violated:
             run += f" may have violated {join_with_and(outcome.possibly_violated)},"
-            if outcome.longest.leaderless_s:
-                run += f" with up to {format_duration(outcome.longest.leaderless_s)} without a leader,"
+            if outages := _outages_s(outcome):
+                lengths = [f"{format_duration(length_s)} {what}" for what, length_s in outages.items()]
+                run += f" with up to {join_with_and(lengths)},"
             run += " and"
         result = f"rerun as {self.by}: {shown_verdict(self.word)}" if self.word else "its rerun has not finished"
         return f"{run} was discarded: {outcome.error.rstrip('.')} ({result})"
+
+
+def _outages_s(outcome: JobOutcome) -> dict[str, float]:
+    """Returns a run's longest time without a leader, and its other outages that were longer, by their descriptions."""
+    leaderless_s = outcome.longest.leaderless_s or 0
+    others = {"without an acknowledged write": outcome.longest.without_write_s or 0}
+    others |= {f"of downtime for {name}": totals.downtime_s for name, totals in outcome.applications.items()}
+    longer = {what: length_s for what, length_s in others.items() if length_s > leaderless_s}
+    return {"without a leader": leaderless_s, **longer} if leaderless_s else longer
 
 
 def describe_possible_violations(repeats: Mapping[str, RepeatedRun]) -> str | None:
@@ -66,7 +76,7 @@ def describe_possible_violations(repeats: Mapping[str, RepeatedRun]) -> str | No
     suspects = [repeat for repeat in repeats.values() if repeat.outcome.possibly_violated]
     if not suspects:
         return None
-    worst = max(suspects, key=lambda repeat: repeat.outcome.longest.leaderless_s or 0)
+    worst = max(suspects, key=lambda repeat: max(_outages_s(repeat.outcome).values(), default=0))
     # If the rerun was discarded too, the seed's last attempt tells what became of the violation.
     for later in repeats.values():
         if later.job.id == worst.by:

@@ -14,7 +14,7 @@ The first of these that applies is the verdict:
 A target with `expect = "violation"` is meant to fail (a planted bug, a release with a known bug). Its violations do not
 fail the campaign, and their absence makes the campaign inconclusive.
 
-Aborted runs do not affect the verdict, unless they violated a guarantee or had a warning. A discarded run counts as
+Aborted runs do not affect the verdict, unless they had a finding or a possible violation. A discarded run counts as
 inconclusive until its rerun replaces it (`reruns`). Its warnings always count.
 """
 

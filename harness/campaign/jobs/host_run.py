@@ -17,6 +17,7 @@ hung, the harness or the hosts failed, the disk was full, or the machine was sus
 5.  A run with an unconfirmed violation is neither aborted nor discarded, unless a rerun is still needed: the run may
     have had another violation, or is a rerun itself.
 6.  The warnings of a run that did not complete count, except for those that the rest of the run could have explained.
+7.  An aborted run keeps its outages too. If it may have violated a guarantee, it is discarded instead, and so rerun.
 
 Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
 Otherwise it is discarded.
@@ -37,7 +38,7 @@ from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER
 from onethrone.checker.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration
 from onethrone.checker.schema import OUT_OF_TIME, InvalidValue
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.campaign.jobs import coverage, warning_counts
+from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.fast_findings import Suspected
@@ -121,7 +122,6 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
         outcome.verdict = "aborted"
     elif not is_violated and (cause := _why_discarded(why, reported, reasons)):
         outcome.verdict, outcome.error = "discarded", cause
-        outcome.possibly_violated = _possibly_violated(reasons)
     elif verdict is None:
         outcome.error = why
     elif is_short and ending == "complete" and _tested_too_little(verdict, spec):
@@ -129,6 +129,7 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
     else:
         _record_verdict(verdict, plan, spec.job, outcome, is_complete=ending == "complete")
         outcome.error = why if ending == "failed" else ""
+    _keep_possible_violations(reasons, outcome)
     if verdict is not None:
         _keep_findings(verdict, spec.job, outcome, is_complete=ending == "complete")
     if run is not None and verdict is not None:
@@ -139,17 +140,19 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
     outcomes.save(outcome, folder)
 
 
-def _possibly_violated(reasons: Sequence[Reason]) -> list[str]:
-    """Returns the guarantees that a run may have violated, such as by missing a deadline while short of CPU time.
+def _keep_possible_violations(reasons: Sequence[Reason], outcome: JobOutcome) -> None:
+    """Notes which guarantees a run without a verdict may have violated, and discards such a run so that it is rerun.
 
     Violations that only need confirming with normal timeouts are left out, because `fast_findings` follows them up.
     """
-    possible = (reason for reason in reasons if reason.time is not None and reason.code != UNCONFIRMED)
-    return list(dict.fromkeys(reason.guarantee or reason.code for reason in possible))
+    possible = [reason for reason in reasons if reason.time is not None and reason.code != UNCONFIRMED]
+    if possible and outcome.verdict in ("aborted", "discarded"):
+        outcome.verdict, outcome.error = "discarded", outcome.error or possible[0].message
+        outcome.possibly_violated = list(dict.fromkeys(reason.guarantee or reason.code for reason in possible))
 
 
 def _keep_findings(verdict: Verdict, job: Job, outcome: JobOutcome, *, is_complete: bool) -> None:
-    """Adds the run's outages, warnings and other findings to `outcome`. Of an aborted run, only the warnings count.
+    """Adds the run's outages, warnings and other findings to `outcome`, however the run ended.
 
     An aborted or discarded run with unconfirmed violations gets the verdict "unconfirmed", unless it needs a rerun.
     """
@@ -158,13 +161,10 @@ def _keep_findings(verdict: Verdict, job: Job, outcome: JobOutcome, *, is_comple
     # An unconfirmed run is never rerun, and it would replace the discarded run that it failed to repeat.
     if has_no_verdict and outcome.suspected.runs and not (outcome.possibly_violated or job.repeats):
         outcome.verdict = "unconfirmed"
-    if outcome.verdict == "aborted":
-        outcome.warnings = warning_counts.of_run(verdict, outcome.folder)
-    else:
-        outcome.note_findings(verdict)
-        if not job.bug:
-            outcome.longest = verdict.longest
-            outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
+    outcome.note_findings(verdict)
+    if not job.bug:
+        outcome.longest = verdict.longest
+        outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
     if has_no_verdict and not is_complete:
         uncertain = {code for code, kind in catalog.violation_types().items() if kind.needs_whole_run}
         outcome.warnings = {code: count for code, count in outcome.warnings.items() if code not in uncertain}

@@ -3,7 +3,7 @@
 Besides "passed", "failed" and "inconclusive", a run's verdict may be:
 
     unconfirmed   it found a violation that has to be reproduced with normal timeouts (`fast_findings`)
-    aborted       the campaign itself stopped it before it had violated a guarantee, so only its warnings count
+    aborted       the campaign itself stopped it before any possible violation; its outages and findings count
     discarded     it has no verdict through no fault of the system (`host_run`), and is rerun; its findings count
 
 Failures are grouped by their `Signature`. So a planted bug is never mistaken for a failure of the correct server, and

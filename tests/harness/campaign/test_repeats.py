@@ -12,12 +12,13 @@ from xml.etree import ElementTree as ET
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.checker import catalog
 from onethrone.checker.history import encode
 from onethrone.checker.summary import LongestTimes
+from onethrone.checker.verdict import check
 from onethrone.harness.campaign import retention
 from onethrone.harness.campaign.analysis.results import read as read_results
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
@@ -78,13 +79,13 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
 
 
 @pytest.mark.parametrize(("text", "counts"), [(history(complete=False), False), (VIOLATED, True)], ids=["", "violated"])
-def test_an_aborted_run_adds_to_no_sum_unless_it_violated_a_guarantee(
+def test_an_aborted_run_keeps_its_outages_but_adds_no_coverage_unless_it_violated_a_guarantee(
     state: CampaignState, text: str, counts: bool
 ) -> None:
     finish_run(state, first_run(state), text, "aborted")
     total, covered = state.totals.overall, read_results(state.folder).totals.of("plain").coverage
     figures = (total.longest.leaderless_s, total.longest.boot_s, total.seconds, covered.verified(), covered.epochs)
-    assert list(map(bool, figures)) == [counts] * len(figures)
+    assert list(map(bool, figures)) == [True, True, counts, counts, counts]
 
 
 def test_a_campaign_is_inconclusive_only_until_one_run_has_checked_a_failover(state: CampaignState) -> None:
@@ -394,6 +395,53 @@ def test_discarding_a_run_never_improves_the_figures_and_only_a_rerun_improves_t
         assert valid is not True
     if rerun and all(outcome.verdict == "passed" for outcome in (rerun, *others)):
         assert valid is True
+
+
+@st.composite
+def histories(draw: st.DrawFn) -> str:
+    """A history with one outage near the deadline of 3.2 s, perhaps on a busy machine, and perhaps a lost write."""
+    builder = led(unjudged=["durability"])
+    builder.create(1, at=1.0)
+    builder.create(2, at=1.5)
+    builder.fault("f1", "partition", partition("n1", "n2 n3"), begin=2, end=2.1)
+    for host in builder.hosts:
+        builder.state(host, at=3)
+    builder.elect("n3", epoch=2, at=3 + draw(st.sampled_from([3.5, 1, 4])))
+    if not draw(st.booleans()):
+        builder.wait_for_cpu("n1 n2 n3", 0, 10)
+    last = draw(st.integers(1, 2))
+    for host in builder.hosts:
+        builder.read_all(host, [[1, last]], at=11)
+    builder.end(12.0)
+    return b"".join(map(encode, builder.ops)).decode()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("how", "stood_still_s"), [("complete", 0), ("complete", 65), ("failed", 0), ("aborted", 0)])
+@settings(max_examples=6, deadline=None)
+@given(text=histories())
+def test_a_campaign_shows_what_a_check_of_the_history_shows_however_the_run_ended(
+    tmp_path_factory: pytest.TempPathFactory, how: str, stood_still_s: float, text: str
+) -> None:
+    folder = fake_campaign(tmp_path_factory.mktemp("ended") / "nightly")
+    with contextlib.closing(CampaignState(folder, PLAN_OF_ONE, lambda _: None)) as state:
+        state.append("session")
+        state.count(first_run(state), JobOutcome("passed"))
+        outcome = finish_run(state, first_run(state), text, how, stood_still_s=stood_still_s)
+        state.append("over", why=TIME_UP)
+    alone, total = check(folder / outcome.folder), state.totals.overall
+
+    assert total.longest == alone.longest
+    assert total.warnings.keys() == {warning.code for warning in alone.warnings}
+    if (alone.longest.leaderless_s or 0) > 3.2:
+        assert decide(PLAN_OF_ONE, state.totals).valid is not True
+
+
+def test_the_summary_names_a_write_outage_of_a_discarded_run(state: CampaignState) -> None:
+    outcome = JobOutcome("discarded", longest=LongestTimes(1, None, 20), possibly_violated=["availability"])
+    state.count(first_run(state), outcome)
+    state.count(state.waiting.pop().job, JobOutcome("passed"))
+    assert "20.0 s without an acknowledged write" in (decide(state.plan, state.totals).discarded or "")
 
 
 def test_a_rerun_that_ran_out_of_time_does_not_replace_the_discarded_run(state: CampaignState) -> None:
