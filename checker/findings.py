@@ -8,7 +8,8 @@ Every finding passes through this module once. The first rule that applies decid
     (`checker.fault_impact`).
 3.  If it depends on timing and the timeouts were shortened, it is unconfirmed (`checker.shortened_timeouts`).
 4.  Otherwise `checker.levels` makes it a failure, a warning or a statistic. An outage under a known limit
-    (`checker.gray_faults`) is treated like a violation of a guarantee that is not enforced.
+    (`checker.gray_faults`) or one that a setting asks for (`checker.refused_promotions`) is treated like a violation of
+    a guarantee that is not enforced.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import catalog, fault_impact, gray_faults
+from onethrone.checker import catalog, fault_impact, gray_faults, refused_promotions
 from onethrone.checker.facts import dns
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.forgetting.changes import DataChange, as_faults
@@ -155,7 +156,9 @@ class Findings:
         table, result = self._table, self._result
         self.count += 1
         self._add_dns_faults(finding)
-        is_ruled_out = result.checked and not is_tolerated
+        is_asked_for = refused_promotions.explain(table, finding)
+        uncertainty = uncertainty or refused_promotions.uncertainty(table, finding)
+        is_ruled_out = result.checked and not is_tolerated and not is_asked_for
         self._set_level(finding, is_ruled_out)
         if general := table.uncertainty(rests_on, finding.servers, finding.time, finding.until or finding.time):
             self._add_unproven(finding, general.reason)
@@ -166,7 +169,7 @@ class Findings:
         elif self._may_be_too_fast and (is_ruled_out or finding.level == "failure"):
             self._add_unconfirmed(finding)
         else:
-            if result.checked and gray_faults.apply_limits(finding, table.run):
+            if result.checked and not is_asked_for and gray_faults.apply_limits(finding, table.run):
                 self._set_level(finding, is_ruled_out=False)
             self._list(finding)
 

@@ -24,7 +24,7 @@ from onethrone.checker import catalog
 from onethrone.checker.facts import dns
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import DNS_FAULT, KNOWN_LIMIT, VIOLATIONS_MAX, Result, ViolationRecord
+from onethrone.checker.results import DNS_FAULT, KNOWN_LIMIT, SETTING, VIOLATIONS_MAX, Result, ViolationRecord
 from onethrone.checker.vocabulary import Vocabulary
 from onethrone.checker.wording import Phrases, describe_cluster, name_servers
 
@@ -143,6 +143,8 @@ def _sentence(phrases: Phrases) -> str:
         return f"The {worst.guarantee} guarantee was violated."
     violation_type = catalog.violation_types()[worst.code]
     text = violation_type.impact(phrases)
+    if worst.explained_by == SETTING:
+        text = f"No {phrases.words.leader} for {phrases.duration}, because {worst.setting} ruled out a failover"
     if worst.since is not None and len(phrases.violations) > 1 and not violation_type.states_count:
         at_least = phrases.at_least if count == len(phrases.violations) else ""
         text += f" (the longest of {at_least}{count:,} occurrences)"

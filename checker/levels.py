@@ -48,6 +48,7 @@ LEVELS: Final[Mapping[str, Levels]] = {
     "application-refused-write-applied": ALWAYS_WARNING,
     "application-restarted": ALWAYS_WARNING,
     "did-not-rejoin": ALWAYS_WARNING,
+    "failover-undone": ALWAYS_WARNING,
     "probe-kill": ALWAYS_WARNING,
     "restart-loop": ALWAYS_WARNING,
     "service-stayed-down": ALWAYS_WARNING,

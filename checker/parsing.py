@@ -37,6 +37,7 @@ from onethrone.checker.schema import (
     LeaderEvidence,
     LeaseTerms,
     Members,
+    PromotionRefusedOp,
     Reconfigure,
     RunOp,
     Started,
@@ -76,8 +77,8 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
     if kind is None:
         if not isinstance(process, int) and not (from_server and f in UNSORTED_REPORTS):
             check_process(op)
-        if f == "status" and run is not None and from_server:
-            _check_status(op, run)
+        if f in _REMARK_CHECKS and run is not None and from_server:
+            _REMARK_CHECKS[f](op, run)
         return False
     if kind is not FaultOp and kind is not Reconfigure and op.type != "info":
         raise InvalidValue(f"{f!r} is a report, so its type must be 'info', not {op.type!r}")
@@ -100,6 +101,19 @@ def _check_status(op: Op, run: RunOp) -> None:
         _check_group(msgspec.convert(op.value, StatusAnswer).group, run)
     except msgspec.ValidationError as error:
         raise InvalidValue(f"the value of 'status' is invalid: {error}") from None
+
+
+def _check_refusal(op: Op, run: RunOp) -> None:
+    """Validates a `promotion-refused` op without converting its value. Raises InvalidValue if it is malformed."""
+    try:
+        refusal = msgspec.convert(op.value, PromotionRefusedOp)
+    except msgspec.ValidationError as error:
+        raise InvalidValue(f"the value of {op.f!r} is invalid: {error}") from None
+    _check_group(refusal.group, run)
+    _check_hosts(f"{op.f!r}: replicas", refusal.replicas or [], run)
+
+
+_REMARK_CHECKS = {"status": _check_status, "promotion-refused": _check_refusal}
 
 
 def _check(op: Op, value: Any, run: RunOp | None) -> None:

@@ -51,6 +51,8 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """The setting behind `replicas_required`, such as "min-replicas-to-write". Only used in messages."""
     untested_settings: tuple[str, ...] = ()
     """The settings that are on but cannot be checked, such as "watchdog". They are reported as not tested."""
+    uneven_settings: tuple[tuple[str, str], ...] = ()
+    """(setting, host) for each member on which a setting is off or lower than on others. Only Onethrone sets this."""
     epoch_setting: str = ""
     """The setting that keeps a member on an old epoch from being promoted, if it is off. Only used in messages."""
     loss_setting: str = ""
@@ -61,6 +63,11 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """The pod label that marks the primary, if nothing else is known about the cluster. Only Onethrone sets this."""
     leader_lease: str = ""
     """The Lease that the primary holds, if nothing else is known about the cluster. Only Onethrone sets this."""
+
+    @property
+    def ineligible_name(self) -> str:
+        """The name of the setting behind `ineligible`. By default, it is Patroni's or Redis's."""
+        return self.ineligible_setting or ("nofailover" if self.holds_lock else "replica-priority 0")
 
     @property
     def marker(self) -> str | None:

@@ -27,6 +27,9 @@ KNOWN_LIMIT = "known-limit"
 DNS_FAULT = "dns-fault"
 """The `explained_by` of an outage during a DNS fault (`checker.dns_outages`)."""
 
+SETTING = "setting"
+"""The `explained_by` of an outage that one of the system's settings asks for (`checker.refused_promotions`)."""
+
 NOT_TESTED = "not-tested"
 """The reason code of a guarantee that the run never exercised."""
 
@@ -75,8 +78,8 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """Why the finding does not count as a violation, if there is such an explanation.
 
     `DATA_FAULT` for the impact of a data fault, with the causes in `faults`. `KNOWN_LIMIT` for a known limit.
-    `DNS_FAULT` for a DNS outage. A key of `checker.leases.allowances.ALLOWANCES` for an overlap that no lease could
-    have prevented.
+    `DNS_FAULT` for a DNS outage. `SETTING` for an outage that a setting asks for. A key of
+    `checker.leases.allowances.ALLOWANCES` for an overlap that no lease could have prevented.
     """
     spans: list[tuple[int, int]] = []
     """For an `overlap`, the parts between `since` and `until` in which both candidates were working.
@@ -89,7 +92,7 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     advice: str = ""
     """What the user can change to avoid it, as a sentence without a period, or "" if we do not know."""
     setting: str = ""
-    """For a finding of the `settings` guarantee, the name of the setting that did not work."""
+    """The name of the setting that did not work, or that asks for this outage."""
     application: str = ""
     """For a finding about one of the user's applications or services, its name."""
 
@@ -98,7 +101,7 @@ class SettingResult(msgspec.Struct, frozen=True):
     """Whether one of the system's settings, such as `failsafe_mode`, worked as documented."""
 
     name: str
-    status: Literal["worked", "did not work", "not tested"]
+    status: Literal["worked", "worked on some members", "did not work", "not tested"]
     reason: str
     """The evidence, or what the run lacked, as a sentence without a period."""
 

@@ -823,6 +823,17 @@ class SnapshotOp(msgspec.Struct):
     """The value of `snapshot`: the server installs a snapshot from its leader."""
 
 
+class PromotionRefusedOp(msgspec.Struct):
+    """The value of `promotion-refused`: there is no leader, and `setting` forbids promoting some replicas."""
+
+    setting: Annotated[str, msgspec.Meta(min_length=1)]
+    line: str
+    """The server's own message."""
+    replicas: list[str] | None = None
+    """The hosts that are ruled out. By default, the host that reports."""
+    group: str | None = None
+
+
 class RepairedOp(msgspec.Struct):
     """The value of `repaired`: the server did not rejoin with the data that `fault` left, so its data was restored."""
 
@@ -1067,6 +1078,6 @@ class End(msgspec.Struct):
 
 
 UNSORTED_REPORTS = frozenset(
-    {"toggle", "complaint", "unreadable", "unmatched", "status", "ready", "symptom", "address"}
+    {"toggle", "complaint", "unreadable", "unmatched", "status", "ready", "symptom", "address", "promotion-refused"}
 )
 """The `f` of host ops that change no state, and so are not sorted."""

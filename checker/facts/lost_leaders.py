@@ -15,6 +15,8 @@ A loss has a reason if one of these applies (`checker.facts.disturbances` define
     n2                    leads ------|            unprovoked: the kill has already explained the loss of n1
     n3                                    leads ------>
 
+The end of a fault never explains going back to the old primary (`checker.facts.undone_failovers`).
+
 A default run injects a fault every few seconds, so these rules alone would excuse a cluster in which no leader ever
 lasts. A reason is therefore only a *coincidence* if no fault had touched the leader or its majority, and no returning
 member can have deposed it. A few coincidences are accepted. If they are frequent, they all count as unprovoked.
@@ -27,7 +29,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final, Literal, NamedTuple
 
-from onethrone.checker.facts import disturbances, replicas, writes
+from onethrone.checker.facts import disturbances, replicas, undone_failovers, writes
 from onethrone.checker.facts.conditions import conditions, leaders
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.leaderships import ReportedLeadership, leaderships, stretches
@@ -169,11 +171,14 @@ def _explanations(table: Table) -> Iterator[Explanation]:
     "coincidence" means that there was a fault around that time, but it affected neither the leader nor its majority.
     """
     previous, provoked_at = None, -FOREVER
+    started_up_at = disturbances.started_up_at(table)
     for loss in losses(table):
         in_election = loss.earliest <= provoked_at + table.run.convergence_ns and _was_outvoted(table, loss)
         if loss.report.f != "state":  # Its process ended.
             provoked_at = loss.latest
             yield "reason"
+        elif loss.tenure.since in undone_failovers.by_promotion(table) and loss.earliest > started_up_at:
+            yield "none"
         elif in_election or _is_expected(table, loss, previous):
             yield "reason"
         elif not _has_reason(table, loss, previous) or _is_second_failover(table, loss, previous):

@@ -130,9 +130,9 @@ def _may_have_lock(table: Table, host: str, primary: str, since: int, time: int)
     if not lost(table, host).overlapping(since, time):
         return True
     return any(
-        member == primary or _following(table, member, primary).overlapping(since, time)
+        member == primary or following(table, member, primary).overlapping(since, time)
         for member in table.run.voters
-        if time in _following(table, member, host)
+        if time in following(table, member, host)
     )
 
 
@@ -193,12 +193,12 @@ def _bad_link(table: Table, host: str, other: str, *kinds: str) -> Intervals:
 
 
 @derived
-def _following(table: Table, host: str, primary: str) -> Intervals:
+def following(table: Table, host: str, primary: str) -> Intervals:
     """Returns the times at which `host` reported following `primary`, except while its state was only assumed."""
     reported = union(
-        following.recorded & leading.recorded
+        extent.recorded & leading.recorded
         for leads, leading in table.rows("leads")
-        for follows, following in table.rows("follows")
+        for follows, extent in table.rows("follows")
         if (follows.host, leads.host) == (host, primary) and is_following(follows, leads)
     )
     return reported - table.when("assumed", of=host).recorded
@@ -207,7 +207,7 @@ def _following(table: Table, host: str, primary: str) -> Intervals:
 @derived
 def _as_replica(table: Table, settings: Replication, host: str, primary: str) -> dict[str, Intervals]:
     """Returns when `host` is `caught-up` and when it is a `standby`, under those keys, as a replica of `primary`."""
-    following, away = _following(table, host, primary), lost(table, primary)
+    follows, away = following(table, host, primary), lost(table, primary)
     impaired = table.when(*IMPAIRING, of=host).may
     watchers = frozenset(() if settings.holds_lock else table.run.coordinators) - {primary}
     restarts = [span for watcher in watchers for span in table.when("down", "paused", of=watcher).may]
@@ -217,14 +217,14 @@ def _as_replica(table: Table, settings: Replication, host: str, primary: str) ->
     unregistered = away | _without_coordinators(table, primary) if settings.synchronous else NEVER
     settle_ns = round(settings.settle_s * 1e9)
     caught_up: list[Span] = []
-    for since, until in following - interrupted:
+    for since, until in follows - interrupted:
         settled = (start + settle_ns for start, end in unregistered.gaps(since, until) if start + settle_ns < end)
         if (settled_at := next(settled, None)) is not None:
             # If nothing explains why it stopped following, we may only have noticed the primary's loss late.
             is_explained = until in interrupted or until in away
             kept_until = _while_lost(away, until, 0 if is_explained else POLL_NS)
             caught_up.append((settled_at, min(kept_until, setbacks.first_from(until))))
-    lately = ((since, min(FOREVER, until + table.run.convergence_ns)) for since, until in following)
+    lately = ((since, min(FOREVER, until + table.run.convergence_ns)) for since, until in follows)
     standby = [(since, _while_lost(away, until, 0)) for since, until in lately if settings.synchronous]
     return {"caught-up": Intervals(caught_up), "standby": Intervals(standby)}
 
@@ -258,7 +258,7 @@ def _may_diverge(table: Table, settings: Replication, host: str, promoted_at: in
     if takeover is None:
         return False
     old = takeover.old
-    if not _following(table, takeover.new, old).overlapping(takeover.old_since, promoted_at):
+    if not following(table, takeover.new, old).overlapping(takeover.old_since, promoted_at):
         return True
     has_bad_link = any(before in _bad_link(table, host, other, *ON_LINKS) for other in _others(table, old))
     could_be_chosen = before in _as_replica(table, settings, host, old)["caught-up"] and not has_bad_link
@@ -279,7 +279,7 @@ def rejoined_at(table: Table, host: str, time: int) -> int:
     for since, until, primary in primaries(table).within(time, FOREVER):
         if primary == host:
             return since
-        for start, end in _following(table, host, primary).within(since, until):
+        for start, end in following(table, host, primary).within(since, until):
             if end - start > POLL_NS:
                 return start
     return FOREVER

@@ -38,6 +38,7 @@ from onethrone.checker import (
     failovers,
     gray_faults,
     marked_leaders,
+    refused_promotions,
     reported_errors,
     run_stats,
     undeclared_roles,
@@ -85,6 +86,7 @@ def check(table: Table) -> Result:
     outages = list(dns_outages.leadership_outages(table))
     overdue = [(wait.since, wait.until) for wait in measured(table).overdue]
     dns_outages.add_warnings(table, findings, NO_LEADER, outages, table.run.convergence_ns, overdue)
+    _add_refused_outages(table, findings, Intervals(overdue))
     stats |= {**failovers.stats(table), **run_stats.stats(table)}
     untested = None if stats["proving"] else "no majority stayed healthy for long enough to elect a leader"
     result = findings.result(stats, [*reasons, *_slow_boots(table), *_missing_recoveries(table)], untested)
@@ -104,6 +106,17 @@ def only_lacks_followers(table: Table) -> bool:
     if "longest_boot_s" not in stats:  # it never had a leader
         return False
     return bool(max(stats["longest_boot_s"], stats["longest_leaderless_s"]) <= seconds(table.run.convergence_ns))
+
+
+def _add_refused_outages(table: Table, findings: Findings, reported: Intervals) -> None:
+    """Adds a warning for each outage that a setting asked for, unless it is already `reported` as overdue."""
+    for (since, until), hosts in refused_promotions.outages(table):
+        if not reported.overlapping(since, until):
+            length_s = seconds(until - since)
+            message = f"there was no {table.run.words.leader} for {length_s} s"
+            finding = findings.new(NO_LEADER, message, [], hosts, until, duration_s=length_s)
+            finding.since, finding.until = since, until
+            findings.append(finding, (), is_tolerated=True)
 
 
 def _check_diverged_members(table: Table, findings: Findings) -> None:
@@ -318,7 +331,9 @@ def has_recovered(table: Table, phase: str) -> bool:
 
 
 def was_skipped(table: Table, phase: str) -> bool:
-    """Returns True if the run skipped this recovery phase by stopping early, which already keeps it from passing."""
+    """Returns True if this recovery phase is not required, because the run stopped early or a setting ruled it out."""
+    if refused_promotions.prevented_recovery(table, phase):
+        return True
     return phase == "majority" and table.end is not None and table.end.stopped_early is not None
 
 
@@ -520,6 +535,8 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     advice = _boot_advice(table, loading) if loading and not table.run.replication else ""
     advice = advice or undeclared_roles.advice_on_missing_leader(table, members, time) or ""
     numbers.update(failover)
+    if failover.get("eligible") == 0 and table.run.replication:
+        advice = f"To allow a failover, remove {table.run.replication.ineligible_name} from at least one replica"
     lingering = None if lost or kind is not NO_LEADER else _lingering_leader(table, leading, time)
     if lingering:
         numbers["replaced"] = 1
@@ -633,7 +650,7 @@ def _no_leader(of: Phrases) -> str:
             f"No {of.words.leader} for {of.duration}, because the configuration makes failover impossible: {obstacle}"
         )
     if "eligible" in of.worst.numbers:
-        return f"No new {of.words.leader} for {of.duration}, although a replica could have been promoted"
+        return f"No new {of.words.leader} for {of.duration}, although a replica was running and reachable"
     if "replaced" in of.worst.numbers:
         old = f"the old {of.words.leader}, {of.worst.leader},"
         return f"Two {of.words.leaders} for {of.duration}, because {old} did not step down"

@@ -61,8 +61,10 @@ class Trial(NamedTuple):
 class SettingFindings:
     """Records the findings about one named setting in the `Findings` of the whole guarantee."""
 
-    def __init__(self, findings: Findings, name: str) -> None:
+    def __init__(self, findings: Findings, name: str, lacking: list[str]) -> None:
         self._findings, self.name = findings, name
+        self.lacking = lacking
+        """The members on which the setting is off, or lower than on the others."""
         self.recorded: list[ViolationRecord] = []
 
     def add(
@@ -90,8 +92,13 @@ class SettingFindings:
             finding.advice = (
                 f"This setting was only inferred. To confirm it, add {confirm_with} to [settings] in a system file"
             )
+        is_lacking = servers[0] in self.lacking
+        if is_lacking:
+            finding.message += f"; the setting is off or lower on {servers[0]}"
+            finding.advice = f"Give {servers[0]} the same {self.name} as the other members"
         self.recorded.append(finding)
-        self._findings.append(finding, ("presence", "lines", *rests_on), uncertainty, is_tolerated=is_inferred)
+        is_tolerated = is_inferred or is_lacking
+        self._findings.append(finding, ("presence", "lines", *rests_on), uncertainty, is_tolerated=is_tolerated)
 
 
 SettingCheck = Callable[[Table, Replication, SettingFindings], Trial]
@@ -103,7 +110,7 @@ def check(table: Table) -> Result:
     assert settings is not None
     trials = []
     for name, check_setting in _checks(table.run, settings):
-        own = SettingFindings(findings, name)
+        own = SettingFindings(findings, name, [host for setting, host in settings.uneven_settings if setting == name])
         trials.append((own, check_setting(table, settings, own)))
     is_tested = any(trial.evidence for _, trial in trials)
     stats = {"settings": len(trials) + len(settings.untested_settings)}
@@ -125,8 +132,7 @@ def _checks(run: RunOp, settings: Replication) -> Iterator[tuple[str, SettingChe
     if settings.failsafe and settings.holds_lock:
         yield FAILSAFE_MODE, _check_failsafe
     if set(settings.ineligible) - set(run.without_data):  # a witness is ineligible by nature, not by a setting
-        usual = "nofailover" if settings.holds_lock else "replica-priority 0"
-        yield settings.ineligible_setting or usual, _check_ineligible
+        yield settings.ineligible_name, _check_ineligible
     if settings.synchronous and settings.lossless_setting:
         yield settings.lossless_setting, _check_lossless
     if settings.replicas_required:
@@ -143,6 +149,9 @@ def _outcome(result: Result, own: SettingFindings, trial: Trial) -> SettingResul
     if own.recorded:
         reason = f"it may not have worked, but the history does not prove that: {_without_name(own.recorded[0])}"
         return SettingResult(own.name, "not tested", reason)
+    if own.lacking:
+        reason = f"it is off or lower on {join_with_and(own.lacking)}; {trial.evidence or trial.if_untested}"
+        return SettingResult(own.name, "worked on some members" if trial.evidence else "not tested", reason)
     if trial.evidence:
         return SettingResult(own.name, "worked", trial.evidence)
     return SettingResult(own.name, "not tested", trial.if_untested)
@@ -541,7 +550,8 @@ def _did_not_work(phrases: Phrases) -> str:
 
 def _held(summary: GuaranteeSummary) -> str:
     """Returns the summary's clause that names the settings that worked."""
-    return f"{join_with_and([one.name for one in summary.result.settings if one.status == 'worked'])} worked"
+    names = [one.name for one in summary.result.settings if one.status == "worked"]
+    return f"{join_with_and(names)} worked" if names else ""
 
 
 # These two rank above `lost-write`, because they are the cause of any writes that the same run loses.

@@ -1,10 +1,11 @@
 """Guarantee `stability`: while nothing is wrong, the leader keeps its role and most writes succeed.
 
 The guarantees with a deadline only limit the longest outage. They pass a cluster whose leader resigns every few
-seconds, or that acknowledges one write in fifty. No system rules these out, so both findings are
+seconds, or that acknowledges one write in fifty. No system rules these out, so all findings are
 warnings (docs/checking.md, "stability"):
 
     unprovoked-failover   a leader lost its role without a reason (`checker.facts.lost_leaders`)
+    failover-undone       the same, and the old primary got the role back (`checker.facts.undone_failovers`)
     writes-rejected       most writes failed in calm periods (`checker.guarantees.rejected_writes`)
 
 Lease holders are not checked. Many give up the lease on purpose, and the history does not say which ones did. Nor
@@ -18,7 +19,7 @@ from collections import Counter
 from operator import attrgetter
 from typing import Final
 
-from onethrone.checker.facts import cpu_waits, lost_leaders
+from onethrone.checker.facts import cpu_waits, lost_leaders, undone_failovers
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.lost_leaders import LostLeader, Unprovoked
 from onethrone.checker.facts.table import Table, derived
@@ -44,7 +45,7 @@ def check(table: Table) -> Result:
     for unprovoked in lost_leaders.unprovoked(table):
         _report_loss(table, findings, unprovoked)
     # Counted here, because the result lists only the first findings.
-    stats = {"unprovoked": len(findings.proven)}
+    stats = {"unprovoked": sum(1 for finding in findings.proven if finding.code == UNPROVOKED_FAILOVER.code)}
     for attempts in rejected_writes.find(table):
         _report_rejections(table, findings, attempts)
     return findings.result(stats)
@@ -60,22 +61,25 @@ def _lost_to_cpu_ns(table: Table, times: Intervals) -> int:
 
 
 def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked) -> None:
-    """Adds an `unprovoked-failover` finding, which is unproven if a busy machine may have caused the loss."""
+    """Adds a finding for a leader that lost its role. It is unproven if a busy machine may have caused the loss."""
     loss, run = unprovoked.loss, table.run
     tenure, successor, time = loss.tenure, loss.successor, loss.report.time
     until = max(time, min(successor.since if successor else table.stopping_at, table.stopping_at))
+    if back := undone_failovers.by_promotion(table).get(tenure.since):
+        # An old primary that never stepped down begins no new tenure, so `successor` may be a much later leader.
+        successor, until = None, max(time, back.time)
     lead_up = (loss.earliest - 2 * run.detection_ns, loss.latest)
     logged = _logged(table, loss, *lead_up)
-    message = _describe_loss(table, unprovoked)
+    message = _describe_return(table, loss, back.new) if back else _describe_loss(table, unprovoked)
     message += "".join(f"; {op.process} logged {line[:QUOTE_CHARS]!r}" for op, line in logged)
     ops = [tenure.began, loss.report, *(op for op, _ in logged)]
     if successor:
         ops.append(successor.began)
     finding = findings.new(
-        UNPROVOKED_FAILOVER,
+        FAILOVER_UNDONE if back else UNPROVOKED_FAILOVER,
         message,
         [op.index for op in ops],
-        [tenure.host],
+        [tenure.host, back.new] if back else [tenure.host],
         time,
         epoch=tenure.epoch,
         led_s=seconds(time - tenure.since),
@@ -83,6 +87,8 @@ def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked) -> No
     )
     finding.since, finding.until, finding.leader = time, until, tenure.host
     finding.advice = f"Check the log of {tenure.host} at {seconds(time):.1f} s, and whether the timeouts are too short"
+    if back:
+        finding.advice = f"Check in the coordinators' logs why they went back to {back.new} at {seconds(until):.1f} s"
     if lost_leaders.is_handover(table, loss):
         finding.advice += (
             f". If priorities or balancing move the {run.words.leader} on purpose, "
@@ -90,6 +96,15 @@ def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked) -> No
         )
     is_busy = _lost_to_cpu_ns(table, Intervals([lead_up])) >= cpu_waits.STALL_SHARE * run.detection_ns
     findings.append(finding, ("presence", "order", "absence", "wait"), BUSY_MACHINE if is_busy else None)
+
+
+def _describe_return(table: Table, loss: LostLeader, old: str) -> str:
+    """Says that a primary was demoted in favor of the `old` primary that it had replaced."""
+    led = format_duration(seconds(loss.report.time - loss.tenure.since))
+    return (
+        f"{loss.tenure.host} replaced {old} as {table.run.words.leader}, and was demoted in favor of {old} "
+        f"{led} later, although no new fault had begun"
+    )
 
 
 def _describe_loss(table: Table, unprovoked: Unprovoked) -> str:
@@ -180,6 +195,12 @@ def _unprovoked_failovers(of: Phrases) -> str:
     return f"{of.words.leaders.capitalize()} lost their role {count:,} times with no fault to explain it"
 
 
+def _undone_failovers(of: Phrases) -> str:
+    """Says which primary was demoted in favor of its predecessor, and how often that happened."""
+    text = f"A failover to {of.worst.leader} was undone without a new fault"
+    return text if len(of.violations) == 1 else f"{text} (the first of {len(of.violations):,} such failovers)"
+
+
 def _rejected_writes(of: Phrases) -> str:
     """Says how many writes failed in the worst period."""
     failed, write_count = of.worst.numbers.get("failed", 0), of.worst.numbers.get("writes", 0)
@@ -194,6 +215,15 @@ UNPROVOKED_FAILOVER = ViolationType(
     states_count=True,
     rank=21,
     extent=by_number("duration_s"),
+)
+# This ranks above `lost-write`, because going back discards the writes that only the new primary had.
+FAILOVER_UNDONE = ViolationType(
+    code="failover-undone",
+    severity="critical",
+    title="a completed failover was undone without a new fault",
+    impact=_undone_failovers,
+    states_count=True,
+    rank=7,
 )
 WRITES_REJECTED = ViolationType(
     code="writes-rejected",
@@ -211,7 +241,7 @@ GUARANTEE = Guarantee(
     statement="While nothing is wrong, the {leader} keeps its role and most writes succeed.",
     category="liveness",
     check=check,
-    violation_types=(UNPROVOKED_FAILOVER, WRITES_REJECTED),
+    violation_types=(UNPROVOKED_FAILOVER, FAILOVER_UNDONE, WRITES_REJECTED),
     presumed=True,
     stat_labels={"unprovoked": "leaders lost without a reason"},
     condition="unstable cluster",

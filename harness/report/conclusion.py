@@ -174,7 +174,7 @@ def _describe_settings(verdict: Verdict) -> list[str]:
     """Returns a line with the settings that did not work, and a line with the reason for each other setting."""
     broken = [setting.name for setting in verdict.settings if setting.status == "did not work"]
     lines = [f"{join_with_and(broken)} did not work"] if broken else []
-    for status in ("worked", "not tested"):
+    for status in ("worked on some members", "worked", "not tested"):
         lines += [f"{one.name} {status}: {one.reason}" for one in verdict.settings if one.status == status]
     return lines
 

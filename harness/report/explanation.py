@@ -75,6 +75,7 @@ DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | N
     **dict.fromkeys(["application-exited", "application-restarted"], applications.exited),
     **dict.fromkeys(["did-not-rejoin", "not-rewound"], waits.did_not_rejoin),
     "writes-rejected": waits.writes_rejected,
+    "failover-undone": failovers.unprovoked_failover,
     "unprovoked-failover": failovers.unprovoked_failover,
     "failsafe-demotion": failovers.failsafe_demotion,
     **dict.fromkeys(["ineligible-promoted", "stale-promotion"], failovers.wrong_promotion),

@@ -76,6 +76,7 @@ def _describe_event(op: Op, words: Vocabulary) -> str:
         "want": "starts competing for the lease",
     }
     predicates["repaired"] = f"has its data restored to the state before fault {value.get('fault')}"
+    predicates["promotion-refused"] = f"refuses a promotion because of {value.get('setting')}"
     predicates["snapshot"] = "installs a snapshot"
     predicates["address"] = f"now has the address {value.get('address')}"
     predicates["child-exited"] = f"reports that its child process {value.get('program')} exited"

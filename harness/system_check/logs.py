@@ -21,6 +21,7 @@ from onethrone.harness.systems import explain
 from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
+    PromotionRefused,
     ReportedError,
     ServerReport,
     StateReport,
@@ -118,7 +119,9 @@ class ServerLog:
         self.events.update(name for name, matcher in self._matchers.items() if matcher.feed(line))
         if explain.is_unanswered_poll(line):
             self.unanswered_polls += 1
-        reports = [report for report in reports if isinstance(report, StateReport | StoredState | _Error)]
+        reports = [
+            report for report in reports if isinstance(report, StateReport | StoredState | PromotionRefused | _Error)
+        ]
         matches = explain.last_matches(self.parser)
         repeats = poll is not None and matches == self._poll_matches
         self._poll_matches = self._poll_matches if poll is None else matches
@@ -191,6 +194,8 @@ class LogCheck:
         """Returns the meaning of a report in words, such as "follows n1 in term 3"."""
         if isinstance(report, ReportedError):
             return f"error: {report.signature}"
+        if isinstance(report, PromotionRefused):
+            return f"cannot be promoted because of {report.setting}"
         if isinstance(report, UnreadableLine):
             return f"cannot be parsed: {report.why}"
         word = self._profile.words.epoch

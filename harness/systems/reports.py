@@ -236,6 +236,25 @@ class ReportedError:
 
 
 @dataclass(frozen=True, slots=True)
+class PromotionRefused:
+    """There is no leader, and a setting forbids promoting a replica. Yield it each time that the server says so.
+
+    Attributes:
+        at: When it was logged.
+        setting: The setting's name in the system's own configuration.
+        line: The line as the server wrote it. Truncate it if it may be long.
+        replicas: The `identity` of each server that is ruled out. By default, the server that reports.
+        group: The group that has no leader, in a system with groups.
+    """
+
+    at: HostTime
+    setting: str
+    line: str
+    replicas: Sequence[str] = ()
+    group: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class GroupCreated:
     """Announces a group that has its own leader, such as a stream or a shard.
 
@@ -275,6 +294,7 @@ ServerReport = (
     | ProcessStarted
     | ProcessStopped
     | ReportedError
+    | PromotionRefused
     | UnreadableLine
     | GroupCreated
     | StoredState

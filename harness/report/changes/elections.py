@@ -19,7 +19,7 @@ from itertools import pairwise
 
 from onethrone.checker import run_stats
 from onethrone.checker.facts.table import Table
-from onethrone.checker.guarantees.stability import UNPROVOKED_FAILOVER
+from onethrone.checker.guarantees.stability import FAILOVER_UNDONE, UNPROVOKED_FAILOVER
 from onethrone.checker.results import ViolationRecord
 from onethrone.harness.report.changes.losses import LeadershipLoss, LossFinder
 from onethrone.harness.report.changes.record import LeaderChange
@@ -107,7 +107,7 @@ class _ElectionFinder:
         self._unprovoked = [
             finding
             for finding in findings
-            if (finding.code, finding.group) == (UNPROVOKED_FAILOVER.code, timeline.group)
+            if finding.code in (UNPROVOKED_FAILOVER.code, FAILOVER_UNDONE.code) and finding.group == timeline.group
         ]
         self.shutdown = timeline.shutdown
 

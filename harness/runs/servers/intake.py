@@ -46,6 +46,8 @@ from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
     ProcessStarted,
+    ProcessStopped,
+    PromotionRefused,
     ReportedError,
     ServerReport,
     StateReport,
@@ -283,10 +285,22 @@ class Intake:
                 self._monitor.log(self.disturbed[host])
             value = {"signature": report.signature, "line": report.line}
             return "a logged error has no timestamp" if report.at is None else ("complaint", value, report.at)
+        return self._plain_op(host, report)
+
+    def _plain_op(self, host: str, report: ServerReport) -> tuple[str, dict[str, Any], HostTime]:
+        """Converts a state, a start, a stop or a refused promotion to the `f`, value and time of an op."""
+        if isinstance(report, PromotionRefused):
+            return "promotion-refused", self._refusal_value(report), report.at
         if isinstance(report, StateReport):
             return "state", report.value(self.sids[host], self.sid_by_identity), report.at
-        assert not isinstance(report, CandidateReport)
+        assert isinstance(report, ProcessStarted | ProcessStopped)
         return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at
+
+    def _refusal_value(self, report: PromotionRefused) -> dict[str, Any]:
+        """Returns the value of a `promotion-refused` op. An unknown identity is kept, so that the op is rejected."""
+        hosts = {server.identity: host for host, server in self._servers.items()}
+        replicas = [hosts.get(identity, identity) for identity in report.replicas]
+        return {"setting": report.setting, "line": report.line, "replicas": replicas or None, "group": report.group}
 
     def _candidate_op(self, host: str, report: CandidateReport) -> tuple[str, dict[str, Any], HostTime]:
         """Converts a candidate's report to the `f`, value and time of an op.

@@ -7,7 +7,7 @@ the command runs once on each server's host, and prints an `InForceAnswer` as JS
 The rules:
 
 1.  A host may leave out a setting. Among the hosts that report it, the largest number counts, a boolean is true only
-    if it is true everywhere, and strings must be equal.
+    if it is true everywhere, and strings must be equal. A note says which hosts differ.
 2.  Settings are inserted into shell commands, and servers are not trusted. So a string must be a single word.
 3.  If any host cannot answer, the deadlines are unknown.
 4.  A setting that a host lists as `inferred` is a guess, such as which port is a proxy for the primary. It never fails
@@ -156,9 +156,18 @@ def combine_answers(
     client_ports |= {name: answer.client_port for name, answer in answers.items() if answer.client_port}
     notes = [warning for answer in every for warning in oldest_releases.warnings(file.oldest_releases, answer.releases)]
     notes += [note for answer in every for note in answer.notes]
+    inferred = tuple(name for name in file.settings if any(name in answer.inferred for answer in every))
+    uneven = {}
+    for key in (key for key in settings if key not in inferred):
+        values: dict[str, Any] = {host: one.settings[key] for host, one in answers.items() if key in one.settings}
+        if lower := tuple(host for host, value in values.items() if value < max(values.values())):
+            name = file.in_force.names.get(key, key)
+            uneven[name] = lower
+            notes.append(_describe_difference(name, values, settings[key]))
     return AssumedTable(
         settings=settings,
-        inferred=tuple(name for name in file.settings if any(name in answer.inferred for answer in every)),
+        inferred=inferred,
+        uneven=uneven,
         no_deadlines=printable(no_deadlines),
         unreadable=bool(failed),
         no_clients=printable(no_deadlines or next((answer.no_clients for answer in every if answer.no_clients), "")),
@@ -176,6 +185,22 @@ def combine_answers(
         unformed=any(answer.unformed for answer in every),
         notes=tuple(dict.fromkeys(map(printable, notes))),
     )
+
+
+def _describe_difference(name: str, values: Mapping[str, Value], assumed: Value) -> str:
+    """Returns a note on a setting that has different `values` on different hosts.
+
+    >>> _describe_difference("min-replicas-to-write", {"a": 1, "b": 1, "c": 0}, 1)
+    'c lacks min-replicas-to-write: it is 1 on a and b, 0 on c; the checks assume 1'
+    """
+    hosts: dict[Value, list[str]] = {}
+    for host, value in values.items():
+        hosts.setdefault(value, []).append(host)
+    problem = f"the servers differ in {name}"
+    if lacking := hosts.get(0):
+        problem = f"{join_names(lacking)} {'lacks' if len(lacking) == 1 else 'lack'} {name}"
+    listed = ", ".join(f"{str(value).lower()} on {join_names(own)}" for value, own in hosts.items())
+    return f"{problem}: it is {listed}; the checks assume {str(assumed).lower()}"
 
 
 def _named_coordinators(answers: Iterable[InForceAnswer], aliases: Mapping[str, Collection[str]]) -> dict[str, int]:

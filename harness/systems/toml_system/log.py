@@ -33,6 +33,7 @@ from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, s
 from onethrone.harness.systems.reports import (
     HostTime,
     ProcessStarted,
+    PromotionRefused,
     ReportedError,
     ServerReport,
     StateReport,
@@ -98,6 +99,7 @@ class PatternLogParser:
         log: The patterns for the server's lines.
         poll: The patterns for the output of the `[poll]` command.
         stored: The patterns for what a server left on its disk.
+        refusals: The patterns of `[promotion_refused]`, by setting.
         has_ready: Whether the file has a `ready` command.
         started: Whether the server was already running before the first line.
         guarantees: The names of the guarantees that the file declares.
@@ -113,6 +115,7 @@ class PatternLogParser:
         poll: PatternSet,
         stored: PatternSet,
         *,
+        refusals: PatternSet | None = None,
         has_ready: bool = False,
         started: bool = False,
         guarantees: Collection[str] = (),
@@ -122,6 +125,7 @@ class PatternLogParser:
         self.log = log
         self.poll = poll
         self.stored = stored
+        self._refusals = refusals
         self.updates: list[Update] = []
         """The updates in the latest line, even if they changed nothing."""
         self._held = has_ready
@@ -204,6 +208,7 @@ class PatternLogParser:
         """Matches one line of the server's own output, updates the state, and yields the resulting reports."""
         if not text:
             return
+        yield from self._refused_promotions(text)
         matches = self.log.match_line(text)
         if not matches:
             return
@@ -216,6 +221,12 @@ class PatternLogParser:
             self.log.interrupt(update.highest_epoch if update.role is None else None)
         yield from self._apply_alias_and_error(update, text)
         yield from self.apply(update)
+
+    def _refused_promotions(self, text: str) -> Iterator[PromotionRefused]:
+        """Yields a report for each setting that, according to a log line or a poll's output, rules out this server."""
+        if self._refusals:
+            for setting in self._refusals.match_line(text):
+                yield PromotionRefused(WHEN_READ, setting, text.strip()[:LINE_MAX])
 
     def apply(self, update: Update) -> Iterator[ServerReport]:
         """Applies an update as if it came from a log line, and yields the resulting reports."""
@@ -259,6 +270,7 @@ class PatternLogParser:
             yield UnreadableLine((text or "")[:LINE_MAX], _BAD_EPOCH)
             return
         yield from self._apply_alias_and_error(update, text or "")
+        yield from self._refused_promotions(text or "")
         self._state.apply_answer(update)
         yield from self._report_changes(HostTime(error_ns=round(took_s * 1e9)))
         waited_s = min(at_s - self._answered_s, POLL_DEADLINE_S)  # a pause of the server stops its polls too

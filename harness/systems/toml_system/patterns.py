@@ -72,7 +72,7 @@ IMPORT_FIELDS = {
 """The values that a pattern may capture, for the keys that only `[imports]` has."""
 SYMPTOM_FIELDS = dict.fromkeys(get_args(SymptomKind), ("peer", "duration", "ms"))
 """The values that a pattern may capture, for the keys of `[imports.symptoms]`."""
-_ALL_FIELDS = FIELDS | IMPORT_FIELDS | SYMPTOM_FIELDS
+_ALL_FIELDS = FIELDS | IMPORT_FIELDS | SYMPTOM_FIELDS | {"promotion_refused": ()}
 _NEEDS_ALL = {
     "epoch": "the server's current epoch",
     "votes": "whom the server voted for, and in which epoch",

@@ -523,3 +523,6 @@ def _invalid_pattern_problems(system: SystemFile) -> Iterator[Problem]:
         for key, alternatives in getattr(system, name).by_key().items():
             table = "imports.symptoms" if key in patterns.SYMPTOM_FIELDS else name
             yield from (Problem(table, key, text) for source in alternatives for text in patterns.problems(key, source))
+    for setting, source in system.promotion_refused.items():
+        for text in patterns.problems("promotion_refused", source):
+            yield Problem("promotion_refused", setting, text)

@@ -332,6 +332,9 @@ class TomlSystem:
             coordinators=coordinators,
             ineligible_setting=self._assumed.ineligible_setting or own.ineligible_setting,
             untested_settings=tuple(dict.fromkeys([*own.untested_settings, *self._assumed.untested_settings])),
+            uneven_settings=tuple(
+                (name, host) for name, members in self._assumed.uneven.items() for host in self._hosts_of(members)
+            ),
         )
 
     def _services(self) -> Iterator[ServerSpec]:
@@ -501,6 +504,7 @@ class TomlSystem:
             self._pattern_set("patterns", file.log_patterns, host),
             self._pattern_set("poll" if file.poll.by_key() else "patterns", file.poll_patterns, host),
             self._pattern_set("stored", file.stored.by_key(), host),
+            refusals=PatternSet("promotion_refused", {name: [one] for name, one in file.promotion_refused.items()}),
             has_ready=bool(file.ready),
             started=self._attached,
             guarantees=file.guarantees,

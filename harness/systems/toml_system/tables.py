@@ -279,6 +279,8 @@ class AssumedTable(msgspec.Struct, frozen=True):
     """The name of the setting that makes those members ineligible."""
     untested_settings: Texts = ()
     """The settings that are on, but that no run can test."""
+    uneven: dict[str, Texts] = msgspec.field(default_factory=dict)
+    """Maps each setting that differs, by the servers' own name for it, to the hosts on which it is off or lower."""
     without_data: Texts = ()
     """The members that vote but hold no data. No clients connect to them."""
     learners: Texts = ()
@@ -387,6 +389,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """A built-in log format. Its `[patterns]` and `[imports]` are added after those of this file."""
     events: dict[str, Any] = msgspec.field(default_factory=dict)
     """The log events that can trigger a fault, as a map from name to `EventLines`."""
+    promotion_refused: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Maps a setting to the pattern with which a replica says that the setting forbids its promotion."""
     exits: tuple[ExitTable, ...] = ()
     stored: StoredTable = StoredTable()
     clients: ClientsTable | None = None

@@ -258,3 +258,23 @@ def test_a_switchover_is_shown_although_it_proves_neither_a_failover_nor_a_rewin
     text = conclusion(tmp_path, builder.finish().check(tmp_path), with_explanation=False)
     assert "1 change of leader (0 failovers checked against the deadline)" in text
     assert "an old primary rejoined 1 time, but only its log shows whether it was rewound" in text
+
+
+@pytest.mark.parametrize(
+    ("lacking", "answer", "status", "levels"),
+    [
+        ("n2", "fail", "worked on some members", []),
+        ("n1", "ok", BROKEN, ["warning"]),
+        ("n2", "ok", BROKEN, ["failure"]),
+    ],
+)
+def test_a_setting_that_a_member_lacks(
+    lacking: str, answer: str, status: str, levels: list[str], tmp_path: Path
+) -> None:
+    uneven = [["min-replicas-to-write", lacking]]
+    builder = PrimaryHistoryBuilder(replicas_required=1, replica_lag_s=2, uneven_settings=uneven)
+    builder.kill("n2", 10)
+    builder.writes("n1", 1, 20, 25, answer)
+    verdict = builder.finish().check(tmp_path)
+    assert [setting.status for setting in verdict.settings] == [status]
+    assert [finding.level for finding in verdict.findings if finding.guarantee == "settings"] == levels

@@ -15,7 +15,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import RunningServer, SupportsAttach
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
-from onethrone.harness.systems.reports import ReportedError
+from onethrone.harness.systems.reports import PromotionRefused, ReportedError
 from tests.harness.systems.excerpts import states_of
 from tests.support.paths import ROOT
 
@@ -156,3 +156,18 @@ def test_only_a_fatal_line_that_ends_the_start_is_an_error(message: str, is_erro
     parser = registry.create("patroni", None, ENSEMBLE).server("n1").parser()
     reports = parser.parse(f"2026-12-31 00:10:16.950 GMT [103] FATAL:  {message}")
     assert any(isinstance(report, ReportedError) for report in reports) is is_error
+
+
+@pytest.mark.parametrize(
+    ("message", "settings"),
+    [
+        ("My wal position exceeds maximum replication lag", ["maximum_lag_on_failover"]),
+        ("My timeline 2 is behind last known cluster timeline 3", ["check_timeline"]),
+        ("Member n2 exceeds maximum replication lag", []),
+        ("following a different leader because i am not the healthiest node", []),
+    ],
+)
+def test_only_a_line_about_a_setting_is_a_refused_promotion(message: str, settings: list[str]) -> None:
+    parser = registry.create("patroni", None, ENSEMBLE).server("n1").parser()
+    reports = parser.parse(f"2027-01-02 03:58:39,619 INFO: {message}")
+    assert [report.setting for report in reports if isinstance(report, PromotionRefused)] == settings

@@ -37,9 +37,25 @@ def convergence(run: Run) -> Iterator[Finding]:
 
     for wait in periods(run, unmet):
         if length_s(wait) > run.deadline_s and (due := unmet(wait[0])):
-            yield Finding("gray-outage" if due.bad_links else _name_outage(run, wait, due))
+            code = "gray-outage" if due.bad_links else _name_outage(run, wait, due)
+            refused = [_is_refused(run, host, wait) for host in due.hosts - run.ineligible]
+            is_asked_for = any(refused) and all(refused)
+            is_open = any(refused) and not is_asked_for and run.settings.get("synchronous")
+            yield Finding(code, is_certain=not is_open, is_tolerated=is_asked_for)
+    if any(op["f"] == "promotion-refused" for op in run.ops):  # Whether an optional failover was refused is left open.
+        yield Finding("no-leader", is_certain=False, is_tolerated=True)
     if run.moments[-1].diverged:
         yield Finding("did-not-rejoin")
+
+
+def _is_refused(run: Run, host: str, wait: list[Moment]) -> bool:
+    """Whether a refusal to promote this host stood from the deadline to the end of the wait."""
+    stands_until = wait[0].since + run.deadline_s
+    for op in run.ops:
+        is_refusal = op["f"] == "promotion-refused" and host in (op["value"].get("replicas") or [op["process"]])
+        if is_refusal and op["time"] <= stands_until:
+            stands_until = max(stands_until, op["time"] + run.deadline_s / 3)
+    return stands_until >= wait[-1].until
 
 
 def _name_outage(run: Run, wait: list[Moment], due: duties.Duty) -> str:
@@ -79,7 +95,9 @@ def stability(run: Run) -> Iterator[Finding]:
         time = now.since
         is_untouched = _is_untouched(run, tenure) and host not in now.absent
         is_aftermath = time <= started_at + run.bounds["detection_s"] or _has_any(ends, time - run.deadline_s, time)
-        if not _absences(now) and not is_aftermath:
+        if time > started_at + run.bounds["detection_s"] and _is_undone(run, tenure):
+            yield Finding("failover-undone")
+        elif not _absences(now) and not is_aftermath:
             yield Finding("unprovoked-failover")
         elif is_untouched and not _has_any(begins, previous_at, time):
             is_second = replaced_absent and not _has_any(ends, previous_at, time)
@@ -90,6 +108,24 @@ def stability(run: Run) -> Iterator[Finding]:
         replaced_absent = host in now.offline or any(host in link for link in now.faults.drops)
     if coincidences >= 3:
         yield Finding("unprovoked-failover", is_certain=False)
+
+
+def _is_undone(run: Run, tenure: list[Moment]) -> bool:
+    """Whether this tenure began with a completed failover, and the old primary came back without a new fault."""
+    host, since, until = tenure[0].primary, tenure[0].since, tenure[-1].until
+    old = run.at(since - 1e-6).primary
+    back = next((moment for moment in run.within(since, inf) if moment.primary != host), None)
+    if not tenure[0].promoted or not back or back.primary != old:
+        return False
+    followers = {other for other in run.members for moment in tenure if moment.follows(other, host)}
+    is_complete = run.holds_lock or followers or until - since > run.deadline_s
+    if not is_complete or (run.value.get("automatic_handover") and old in followers):
+        return False
+    for op in (op for op in run.ops if since < op["time"] <= back.since):
+        if op["f"] == "stopped" or (op["process"] == "nemesis" and op["value"]["step"] == "start"):
+            return False
+    dues = [duties.duty(run, moment) for moment in tenure if moment.until > until - run.bounds["stepping_down_s"]]
+    return all(due and host in due.hosts and not due.bad_links for due in dues)
 
 
 def _tenures(run: Run) -> Iterator[tuple[str, list[Moment], Moment]]:

@@ -31,6 +31,7 @@ PRIMARY_CODES = {
     "stale-leader": "stepping-down",
     "did-not-rejoin": NEVER,
     "unprovoked-failover": NEVER,
+    "failover-undone": NEVER,
     "lost-write": "durability",
     "two-primaries": "unique-leader",
     "two-promotions": ALWAYS,

@@ -237,3 +237,15 @@ def test_kraft_is_read_from_its_properties(tmp_path: Path) -> None:
 def test_logins_are_found(system: str, command: str, variables: dict[str, str], logins: list[dict[str, str]]) -> None:
     service = Service(name="db", container=Container(image="db", command=[command], environment=variables))
     assert knowledge.logins(system, [service]) == logins
+
+
+@pytest.mark.parametrize(
+    ("value", "inferred", "note"),
+    [(0, (), "b lacks min-replicas"), (1, (), "the servers differ in min-replicas"), (2, (), ""), (0, ("needs",), "")],
+)
+def test_a_note_names_the_hosts_whose_settings_differ(value: int, inferred: tuple[str, ...], note: str) -> None:
+    file = SystemFile(settings={"needs": 0}, in_force=InForceTable(names={"needs": "min-replicas"}))
+    answers = {"a": InForceAnswer({"needs": 2}, inferred), "b": InForceAnswer({"needs": value}), "c": InForceAnswer()}
+    assumed = in_force.combine_answers(file, answers)
+    assert "".join(assumed.notes).partition(":")[0] == note
+    assert assumed.uneven == ({"min-replicas": ("b",)} if note else {})

@@ -1,0 +1,85 @@
+"""An outage is a warning only if a setting kept ruling out every eligible replica."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import HistoryError
+from tests.checker.comparison import compare
+from tests.checker.history_builder import partition
+from tests.checker.primary_builder import PrimaryHistoryBuilder
+
+THROUGHOUT = range(13, 30, 2)
+
+
+def outage(**options: Any) -> PrimaryHistoryBuilder:
+    """Nobody replaces n1 from 10 s to 30 s, and n2 keeps refusing. The deadline is 10 s."""
+    builder = PrimaryHistoryBuilder(3, **options)
+    builder.kill("n1", 10, 30)
+    builder.idles("n2 n3", 10.2)
+    builder.promote("n1", 31, "n2", "n3")
+    refuse(builder, "n2", THROUGHOUT)
+    return builder
+
+
+def refuse(builder: PrimaryHistoryBuilder, host: str, times: Iterable[float], **fields: Any) -> None:
+    for at in times:
+        builder.add(host, "info", "promotion-refused", {"setting": "max_lag", "line": "too far behind"} | fields, at=at)
+
+
+@pytest.mark.parametrize(
+    ("times", "options", "outcome"),
+    [
+        pytest.param(THROUGHOUT, {}, "warnings", id="both replicas refuse"),
+        pytest.param([], {}, "failed", id="only one refuses"),
+        pytest.param([], {"ineligible": ["n3"]}, "warnings", id="the only eligible one refuses"),
+        pytest.param([], {"ineligible": ["n2", "n3"]}, "failed", id="no failover is ever possible"),
+        pytest.param([], {"synchronous": True}, "inconclusive", id="the standby is unknown"),
+        pytest.param(range(13, 24), {}, "failed", id="one stops refusing"),
+        pytest.param(range(23, 30), {}, "failed", id="one refuses only after the deadline"),
+        pytest.param([13, 19, 29], {}, "failed", id="one is silent in between"),
+        pytest.param(THROUGHOUT, {"run": {"warning_policy": {"fail_on": ["no-leader"]}}}, "failed", id="--fail-on"),
+    ],
+)
+def test_the_verdict_when(times: Iterable[int], options: dict[str, Any], outcome: str, tmp_path: Path) -> None:
+    builder = outage(**options)
+    refuse(builder, "n3", times)
+    assert builder.finish().check(tmp_path).outcome == outcome
+    if outcome != "inconclusive":
+        assert compare(builder, tmp_path / "compared.jsonl")[1] == []
+
+
+@pytest.mark.parametrize("is_due", [True, False])
+def test_one_warning_names_the_setting_the_line_and_the_whole_outage(is_due: bool, tmp_path: Path) -> None:
+    builder = outage()
+    if not is_due:
+        builder.hit(partition("n1", "n2 n3"), 5, 11)
+    refuse(builder, "n2", THROUGHOUT, replicas=["n3"])
+    verdict = builder.finish().check(tmp_path)
+    (warning,) = verdict.findings
+    assert (verdict.outcome, warning.numbers["duration_s"]) == ("warnings", pytest.approx(20.5, abs=0.6))
+    assert "because max_lag" in verdict.headline
+    assert "n2 logged 'too far behind'" in warning.message
+
+
+@pytest.mark.parametrize(("successor", "settings"), [("n1", ["max_lag"]), ("n2", [])])
+def test_a_short_outage_is_a_warning_unless_the_replica_took_over(
+    successor: str, settings: list[str], tmp_path: Path
+) -> None:
+    builder = PrimaryHistoryBuilder()
+    builder.kill("n1", 10, 15)
+    refuse(builder, "n2", [13, 15])
+    builder.promote(successor, 16, *(host for host in builder.hosts if host != successor))
+    assert [finding.setting for finding in builder.finish().check(tmp_path).findings] == settings
+
+
+@pytest.mark.parametrize("fields", [{"setting": ""}, {"line": 3}, {"replicas": ["n9"]}, {"group": "orders"}])
+def test_a_malformed_refusal_is_rejected(fields: dict[str, Any], tmp_path: Path) -> None:
+    builder = outage()
+    refuse(builder, "n3", [15], **fields)
+    with pytest.raises(HistoryError):
+        builder.finish().check(tmp_path)
