@@ -17,6 +17,7 @@ from itertools import pairwise
 
 from onethrone.checker.facts import disturbances, replicas
 from onethrone.checker.facts.conditions import conditions
+from onethrone.checker.facts.fact import IMPAIRING
 from onethrone.checker.facts.replicas import Takeover
 from onethrone.checker.facts.table import Table, derived
 
@@ -28,13 +29,21 @@ def by_promotion(table: Table) -> dict[int, Takeover]:
         return {}
     undone = {}
     for failover, back in pairwise(replicas.takeovers(table)):
-        if back.new != failover.old or failover.time not in replicas.promotions(table, failover.new):
+        if back.new != failover.old or not _was_failover(table, failover):
             continue
         # Handing back on purpose is safe only after the old primary has fetched the writes of its successor.
         is_failback = table.run.automatic_handover and _has_followed(table, back.new, back)
         if _was_complete(table, back) and not is_failback and not _was_disturbed(table, back):
             undone[failover.time] = back
     return undone
+
+
+def _was_failover(table: Table, takeover: Takeover) -> bool:
+    """Returns True if a replica was promoted after a fault on the primary, and not in a race or for no reason."""
+    isolated = replicas.lost(table, takeover.old) & table.when("leads", of=takeover.old).recorded
+    affected = isolated | table.when(*IMPAIRING, "stopped", of=takeover.old).recorded
+    is_promotion = takeover.time in replicas.promotions(table, takeover.new)
+    return is_promotion and bool(affected.overlapping(takeover.old_since, takeover.time))
 
 
 def _has_followed(table: Table, host: str, back: Takeover) -> bool:

@@ -38,6 +38,12 @@ def test_only_an_incomplete_failover_may_be_abandoned(tmp_path: Path) -> None:
     assert is_undone(failed_over(), tmp_path, at=34)
 
 
+def test_a_promotion_beside_a_healthy_primary_is_no_failover(tmp_path: Path) -> None:
+    builder = PrimaryHistoryBuilder(3, **LOCK)
+    builder.promote("n2", 23)
+    assert not is_undone(builder, tmp_path)
+
+
 def test_a_failover_to_a_third_member_undoes_nothing(tmp_path: Path) -> None:
     assert not is_undone(failed_over("n3"), tmp_path, "n3")
 

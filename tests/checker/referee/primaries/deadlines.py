@@ -6,7 +6,7 @@ Each function yields `Finding`s. One that is not certain may or may not be repor
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
-from itertools import groupby, pairwise
+from itertools import groupby, pairwise, takewhile
 from math import inf
 from typing import NamedTuple
 
@@ -116,6 +116,9 @@ def _is_undone(run: Run, tenure: list[Moment]) -> bool:
     old = run.at(since - 1e-6).primary
     back = next((moment for moment in run.within(since, inf) if moment.primary != host), None)
     if not tenure[0].promoted or not back or back.primary != old:
+        return False
+    earlier = takewhile(lambda moment: moment.primary == old, reversed(run.within(0, since - 1e-6)))
+    if not any(run.is_lost(moment, old) and old in moment.leading | moment.offline for moment in earlier):
         return False
     followers = {other for other in run.members for moment in tenure if moment.follows(other, host)}
     is_complete = run.holds_lock or followers or until - since > run.deadline_s
