@@ -27,6 +27,7 @@ class ElectionKind:
         name: "servers" or "lease".
         host: The noun for any host of a run. With a lease, not all hosts are servers.
         contender: The noun for a host that may become the leader.
+        server_title: What to call the leader of the servers. `{leader}` stands for the system's own word.
         evidence: The noun for what shows that there is a leader, as in "waiting for a first leader".
         changes: The plural noun for leader changes.
         usual_targets: The symbolic fault targets for the leader, and for a host that is not the leader.
@@ -39,6 +40,7 @@ class ElectionKind:
     name: str
     host: str
     contender: str
+    server_title: str
     evidence: str
     changes: str
     usual_targets: tuple[str, str]
@@ -51,6 +53,7 @@ AMONG_SERVERS = ElectionKind(
     name="servers",
     host="server",
     contender="server",
+    server_title="{leader}",
     evidence="leader",
     changes="elections",
     usual_targets=("leader", "follower"),
@@ -72,6 +75,7 @@ THROUGH_LEASE = ElectionKind(
     name="lease",
     host="host",
     contender="candidate",
+    server_title="lock service's {leader}",
     evidence="ACT line",
     changes="failovers",
     usual_targets=("working", "waiting"),

@@ -767,7 +767,7 @@ def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, An
 
 def _describe(run: api.Run, new: Sequence[ViolationRecord]) -> str:
     """Returns the message of a `GuaranteeViolated`: the verdict, the worst new violation, and the next steps."""
-    from onethrone.harness.report.causes.record import RunEvidence
+    from onethrone.harness.report.events.evidence import RunEvidence
     from onethrone.harness.report.explanation import explain_violation
     from onethrone.harness.report.next_steps import depends_on_test_ops
 

@@ -150,10 +150,10 @@ def _explainer(path: Path, verdict: Verdict) -> Callable[[ViolationRecord], Expl
     """Reads the history again, and returns a function that explains a finding. Returns None if there are none."""
     if not verdict.findings:
         return None
-    from onethrone.harness.report.causes.record import RunEvidence  # slow to import, and rarely needed
+    from onethrone.harness.report.events.evidence import RunEvidence  # slow to import, and rarely needed
     from onethrone.harness.report.explanation import explain_violation
 
-    with working("looking for causes"):
+    with working("collecting the evidence"):
         return partial(explain_violation, RunEvidence.of(read(path), verdict.findings))
 
 
@@ -242,18 +242,16 @@ def _findings(
 ) -> list[str]:
     """Returns lines for the first `VIOLATIONS_SHOWN` findings, and a line that counts the rest of the total `count`.
 
-    If `explain` is given, each finding gets its cause. Only the first finding gets its events and advice.
+    Only the first finding gets its advice, and its events if `explain` is given.
     """
     lines = []
     for position, violation in enumerate(findings[:VIOLATIONS_SHOWN]):
         lines.append(f"  {violation.time / 1e9:.3f} s  {violation.message}")
         ops, servers = ", ".join(map(str, violation.ops)), ", ".join(violation.servers)
         lines.append(f"      ops {ops or 'none'}; servers {servers or 'none'}")
-        if explain is not None:
-            why, *events = str(explain(violation)).splitlines()
-            lines.append(f"      why: {why}")
-            if position == 0:
-                lines += [f"      {event}" for event in events]
+        if position == 0 and explain is not None:
+            evidence = explain(violation).in_full()._replace(why="")
+            lines += [f"      {line}" for line in str(evidence).splitlines()]
         if position == 0 and violation.advice:
             lines.append(f"      advice: {violation.advice}")
     if count > VIOLATIONS_SHOWN:

@@ -5,9 +5,9 @@ renders the view with `page.html`, which includes one template from `sections` p
 the data go into the same file. Its content security policy allows only our own script and styles, so text from a host
 is harmless even if a template forgets to escape it.
 
-    explanation, causes   the "What happened" lines of a violation
+    explanation, events   the "What happened" lines of a violation
     changes               each leader change and its cause, in a run or in imported logs
-    elections             the tables and explanations of elections and lease failovers
+    elections             the tables of elections and lease failovers
     outages               what the servers did while there was no leader
     incident_hooks        the interface through which `harness.incidents` adds its parts
     server_logs           the server logs, aligned with the run's clock

@@ -25,10 +25,8 @@ from onethrone.checker.loading import load_readable
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.summary import Untestable
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report import list_picture
 from onethrone.harness.report.applications import ApplicationLanes, application_views
-from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.chart.connectivity import connectivity, table_of
 from onethrone.harness.report.chart.drawing import group_data, observed_period, run_data
@@ -39,8 +37,11 @@ from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
-from onethrone.harness.report.elections.lease_view import lease_view
-from onethrone.harness.report.explanation import explain_downtime, explain_violation
+from onethrone.harness.report.elections.lease_view import LeaseView, lease_view
+from onethrone.harness.report.events.applications import worst_outage
+from onethrone.harness.report.events.evidence import RunEvidence
+from onethrone.harness.report.events.sources import describe_op
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explain_violation
 from onethrone.harness.report.faults import describe_latency, fault_row, fault_type_descriptions
 from onethrone.harness.report.figures import key_figures
 from onethrone.harness.report.formatting import (
@@ -56,7 +57,6 @@ from onethrone.harness.report.host_roles import role_label
 from onethrone.harness.report.incident_hooks import NO_INCIDENTS, ImportedRunReport, IncidentHooks
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.members import member_table
-from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.next_steps import is_shrunk, known_finding, next_steps
 from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
@@ -205,19 +205,15 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         for name, ops in histories_of(history, groups[1:])
     }
     on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    lease = lease_view(run.record, table, violations, verdict.noted)
+    lease = lease_view(timeline, table, violations, verdict.noted)
     who_led = imported or lease or election_view(timeline, table, run.logs, violations)
-    # The page of imported logs is about their incident, unless they prove a violation.
-    has_finding = bool(verdict.violations if imported else rows)
-    downtime = None if has_finding else explain_downtime(run.record, verdict.applications)
-    opening = rows[0].explanation if has_finding else downtime or who_led.explanation
+    opening = _opening(run.record, verdict, rows, who_led)
     leaders = _leader_metrics(timeline, table, verdict)
     view: dict[str, Any] = {
         "run": facts,
         "folder": str(folders.resolve(history)),
         "rerun": rerun_command(folders.resolve(history), options=verdict.policy_options),
         "opening": opening,
-        "opens_with_downtime": downtime is not None,
         "applications": application_views(verdict, timeline),
         "on_timeline": on_timeline,
         "finding": known_finding(verdict, timeline),
@@ -228,7 +224,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "figures": key_figures(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
         "noted": noted,
         "replay_command": _replay_command(run.folder, rows),
-        "proofs": [_proof_row(op, timeline.words) for op in run.proofs.values()],
+        "proofs": [_proof_row(op, timeline) for op in run.proofs.values()],
         "guarantees": [guarantee_row(result, facts["explanations"], timeline.words) for result in verdict.results],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
@@ -258,6 +254,22 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "data": view["data"] | lease.data,
         "explanation_log": run.logs.during(opening.servers, opening.focus),
     }
+
+
+def _opening(
+    evidence: RunEvidence,
+    verdict: Verdict,
+    rows: Sequence[ViolationRow],
+    who_led: ImportedRunReport | LeaseView | ElectionView,
+) -> Explanation:
+    """Returns the explanation on the first screen: that of the worst finding, or else of the longest outage."""
+    if not isinstance(who_led, LeaseView | ElectionView):
+        # The page of imported logs is about their incident, unless they prove a violation.
+        return rows[0].explanation if verdict.violations else who_led.explanation
+    if rows:
+        return rows[0].explanation
+    outage = worst_outage(verdict) or who_led.longest_outage
+    return explain_violation(evidence, outage) if outage else NO_EXPLANATION
 
 
 def _verdict_view(verdict: Verdict, rows: list[ViolationRow]) -> Row:
@@ -344,8 +356,10 @@ def _violation_rows(run: _Run, violations: Sequence[ViolationRecord], messages: 
     It also marks the log lines behind the first explanation as cited, so that the page includes them.
     """
     rows = []
+    codes: set[str] = set()
     for number, violation in enumerate(violations, 1):
-        explanation, lost = explain_violation(run.record, violation), None
+        explanation, lost = explain_violation(run.record, violation, is_brief=violation.code in codes), None
+        codes.add(violation.code)
         if messages.exchange is not None and violation.since is not None and number <= UNDELIVERED_OF_MAX:
             lost = undelivered(messages.exchange, span_of(violation), explanation.servers)
         if number == 1:
@@ -372,7 +386,7 @@ def _replay_command(folder: Path | None, rows: Sequence[ViolationRow]) -> str:
     return ""
 
 
-def _proof_row(op: Op, words: Vocabulary) -> Row:
+def _proof_row(op: Op, timeline: Timeline) -> Row:
     """Returns the template fields for an op that is quoted as evidence of a violation."""
     return {
         "index": op.index,
@@ -381,15 +395,15 @@ def _proof_row(op: Op, words: Vocabulary) -> Row:
         "process": visible(str(op.process)),
         "type": op.type,
         "f": visible(op.f),
-        "summary": _summary(op, words),
+        "summary": _summary(op, timeline),
         "json": truncate(pretty(op.value), PROOF_LENGTH_MAX, TRUNCATION_MARK),
         "error": visible(op.error or ""),
     }
 
 
-def _summary(op: Op, words: Vocabulary) -> str:
+def _summary(op: Op, timeline: Timeline) -> str:
     """Returns a one-line summary of an op, for the list of evidence."""
-    value = as_dict(op.value)
+    value, words = as_dict(op.value), timeline.words
     if op.f == "state":
         epoch = value.get("epoch")
         phase = words.zab and value.get("phase")
@@ -397,7 +411,7 @@ def _summary(op: Op, words: Vocabulary) -> str:
         role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
         return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
     if op.f in ("act", "lead", "want", "reconfigure") or is_custom(op) or note_text(op) is not None:
-        return visible(describe_op(op, words))
+        return visible(describe_op(op, timeline))
     if op.process == "nemesis":
         return visible(f"{value.get('fault')} {value.get('step')} on {format_value(value.get('hosts'))}")
     return truncate(compact(op.value), 160)

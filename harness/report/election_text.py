@@ -18,7 +18,6 @@ from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.members import change_name
 from onethrone.harness.report.outages import Activity
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
-from onethrone.harness.timeline.leaders import Leadership
 from onethrone.harness.timeline.timeline import InjectedFault
 from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.nemesis.formatting import join_names
@@ -34,34 +33,23 @@ REASON_START = 30
 """Number of leading characters of a reason to search for. In the log, a reason may span several lines."""
 
 _PAST = {"was": "was", "had": "had", "lost": "lost", "crashed": "crashed", "stopped": "stopped", "stepped": "stepped"}
-_PRESENT = {"was": "is", "had": "has", "lost": "loses", "crashed": "crashes", "stopped": "stop", "stepped": "steps"}
 _EXPLAINS = re.compile(
     r"(?:higher|newer|greater) (?:term|epoch)|\bstep(?:s|ped|ping)? ?down|lost (?:quorum|leadership)|leadership lost",
     re.IGNORECASE,
 )
 
 
-def describe_leadership(leadership: Leadership, words: Vocabulary) -> str:
-    """Returns a phrase such as `the leader of term 3`."""
-    return f"the {words.leader}" + ("" if leadership.epoch is None else f" of {words.epoch} {leadership.epoch}")
-
-
-def describe_loss(loss: LeadershipLoss, words: Vocabulary, in_explanation: bool = False) -> str:
-    """Returns a sentence on why a leader was lost, such as `n1 was isolated from n2 and n3 (partition f2).`
-
-    With `in_explanation`, the sentence is in the present tense and omits the fault's name, since the line links to it.
-    """
-    tense, leadership = _PRESENT if in_explanation else _PAST, loss.leadership
-    fields = tense | {
-        "old": f"{leadership.host}, {describe_leadership(leadership, words)}," if in_explanation else leadership.host,
-        "hit": f"{tense['had']} just been" if loss.inferred else tense["was"],
-        "lost": f"{tense['had']} just lost" if loss.inferred else tense["lost"],
-        "stopped": "stops" if in_explanation and len(loss.servers) == 1 else tense["stopped"],
+def describe_loss(loss: LeadershipLoss, words: Vocabulary) -> str:
+    """Returns a sentence on why a leader was lost, such as `n1 was isolated from n2 and n3 (partition f2).`"""
+    fields = _PAST | {
+        "old": loss.leadership.host,
+        "hit": "had just been" if loss.inferred else "was",
+        "lost": "had just lost" if loss.inferred else "lost",
         "probably": "probably " if loss.inferred else "",
         "servers": join_names(list(loss.servers)),
         "epoch": words.epoch + ("" if loss.epoch is None else f" {loss.epoch}"),
     }
-    circumstances = _circumstances(loss) if loss.starved or not in_explanation else ""
+    circumstances = _circumstances(loss)
     if loss.is_unprovoked and not loss.starved and loss.cause != "unknown":
         circumstances = ", with no fault to explain it"
     if (
@@ -69,7 +57,7 @@ def describe_loss(loss: LeadershipLoss, words: Vocabulary, in_explanation: bool 
         and loss.cause not in ("removed", "disrupted")
         and (not loss.fault or loss.fault.id != loss.change.step.fault)
     ):
-        circumstances += f", while {change_name(loss.change)} {tense['was']} pending"
+        circumstances += f", while {change_name(loss.change)} was pending"
     return visible(f"{CAUSES[loss.cause].in_run.format_map(fields)}{circumstances}.")
 
 
@@ -103,49 +91,25 @@ def _names(faults: Sequence[InjectedFault]) -> str:
     return ", ".join(names)
 
 
-def describe_activity(activity: Activity, words: Vocabulary, in_explanation: bool = False) -> str:
-    """Describes what a server did, as a phrase to follow its name: `was down for 8.7 s (kill f1)`.
-
-    With `in_explanation`, the phrase is in the present tense and names no faults.
-    """
+def describe_activity(activity: Activity, words: Vocabulary) -> str:
+    """Describes what a server did, as a phrase to follow its name: `was down for 8.7 s (kill f1)`."""
     leader = activity.leader or f"a {words.leader}"
-    was, ed = ("is", "s") if in_explanation else ("was", "ed")
     action = {
-        "down": f"{was} down",
-        "paused": f"{was} paused",
-        "starting": f"{was} starting",
-        "looking": f"{was} {words.looking}",
-        "campaigning": f"request{ed} votes (up to {words.epoch} {activity.epoch})",
-        "joining": f"{was} joining {leader}",
-        "following": f"follow{ed} {leader}",
-        "elected": f"{was} the elected {words.leader}",
-        "leading": f"{was} the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
+        "down": "was down",
+        "paused": "was paused",
+        "starting": "was starting",
+        "looking": f"was {words.looking}",
+        "campaigning": f"requested votes (up to {words.epoch} {activity.epoch})",
+        "joining": f"was joining {leader}",
+        "following": f"followed {leader}",
+        "elected": f"was the elected {words.leader}",
+        "leading": f"was the {words.leader}" + (f" of {words.epoch} {activity.epoch}" if activity.epoch else ""),
     }[activity.doing]
     text = f"{action} for {duration(activity.duration_ns)}{_waiting_for(activity, words)}"
-    if activity.faults and not in_explanation:
+    if activity.faults:
         stopped_by_them = activity.unreachable or activity.doing in ("down", "paused")
         text += f" ({_names(activity.faults)})" if stopped_by_them else f", during {_names(activity.faults)}"
     return visible(text)
-
-
-def describe_time_spent(activity: Activity, words: Vocabulary) -> str:
-    """Describes how a server spent a wait, as a phrase to follow its name: `spent 8.7 s looking for a leader`."""
-    leader, length = activity.leader or f"a {words.leader}", duration(activity.duration_ns)
-    epoch = f" of {words.epoch} {activity.epoch}" if activity.epoch else ""
-    text = {
-        "down": f"was down for {length}",
-        "paused": f"was paused for {length}",
-        "starting": f"spent {length} starting up",
-        "looking": f"spent {length} looking for a {words.leader}",
-        "campaigning": f"spent {length} requesting votes (up to {words.epoch} {activity.epoch})",
-        "joining": f"spent {length} joining {leader}",
-        "following": f"spent {length} following {leader}",
-        "elected": f"spent {length} as the elected {words.leader}",
-        "leading": f"spent {length} as the {words.leader}{epoch}",
-    }[activity.doing]
-    if activity.unreachable:
-        return visible(f"{text}, and could not reach {join_names(list(activity.unreachable))}")
-    return visible(text + _waiting_for(activity, words))
 
 
 def _waiting_for(activity: Activity, words: Vocabulary) -> str:

@@ -1,115 +1,96 @@
-"""Builds the "What happened" explanation of a violation or a warning: a summary and at most seven events.
+"""Builds "What happened": the evidence for a violation, a warning or an outage.
 
-    n1 took over, and some writes acknowledged while n2 was the leader were lost.
-      26.252 s  n1 is killed. It is restarted at 34.210 s.
-      26.376 s  n2, the leader, acknowledges a write that is later lost. The last such write is at 28.101 s.
-      28.239 s  n1, n2 and n3 are killed. They are restarted at 29.730 s.
-      38.771 s  n1 becomes the leader of term 3.
-      63.732 s  The final read on n1 is missing 35 writes.
+    n1's term decreased from 3 to 0.
+    Roles before these events: n1 follows n2; n2 is the leader of term 3.
+      26.252 s  n1 is killed (fault ends at 34.210 s).
+      34.402 s  n1 starts.
+      34.871 s  n1 reports term 0 after a restart, down from term 3.
 
-`harness.report.causes` finds the events. An explanation follows these rules:
+An explanation is true by construction, because it only restates what other code has recorded or proved:
 
-1.  It says only what the history and the server logs show.
-2.  Its lines are in true time order: a fault is listed when it took effect, not when it was verified.
-3.  If there is room, it includes the test's last note before the violation.
-4.  It names any membership change that was pending when the harm was done.
+1.  The checker's own message, and its arithmetic for a deadline. Only that message may name a cause.
+2.  Every event in the finding's window, in time order, and the ops of its proof (`harness.report.events`).
+3.  How the server logs differ from the rest of the run.
+
+Nothing here depends on the type of the finding, or on the features of the run.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from onethrone.checker import downtime_text
-from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.history import Op
-from onethrone.checker.results import DNS_FAULT, ViolationRecord
+from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.causes import (
-    applications,
-    circumstances,
-    failovers,
-    leases,
-    pods,
-    servers,
-    services,
-    waits,
-    writes,
-)
-from onethrone.harness.report.causes.lines import LINES_MAX, Diagnosis, ExplanationLine
-from onethrone.harness.report.causes.record import Group, RunEvidence
+from onethrone.harness.report.events import grouping
+from onethrone.harness.report.events.evidence import RunEvidence
+from onethrone.harness.report.events.interface import RunEvent
+from onethrone.harness.report.events.sources import SOURCES, all_events, describe_op
+from onethrone.harness.report.events.window import ExplainedPeriod, window_of
 from onethrone.harness.report.formatting import sentence, timestamp, visible
-from onethrone.harness.report.narrative import describe_note
-from onethrone.harness.timeline.membership import MembershipHistory
-from onethrone.nemesis.formatting import join_names
+from onethrone.harness.timeline.timeline import Timeline
 
 NEAR_NS = 15_000_000_000
 """The timeline's opening view includes faults that took effect at most this long before the harm."""
 MARGIN_MIN_NS = 100_000_000
 """The minimum margin on each side of the timeline's opening view."""
+LISTED_MAX = 4
+"""A line lists at most this many events. More are counted."""
+LISTED_LENGTH_MAX = 170
+"""Maximum length of a line that lists several events, in characters."""
 
-DIAGNOSERS: dict[str, Callable[[Group, ViolationRecord, list[Op]], Diagnosis | None]] = {
-    **dict.fromkeys(["two-leaders", "epoch-reused"], servers.second_leader),
-    "two-primaries": servers.two_primaries,
-    **dict.fromkeys(["leader-behind", "no-quorum", "no-evidence"], servers.wrong_leader),
-    **dict.fromkeys(["epoch-decreased", "double-vote", "vote-forgotten"], servers.contradiction),
-    **dict.fromkeys(["epoch-not-stored", "vote-not-stored"], servers.contradiction),
-    "epoch-not-accepted": servers.epoch_not_accepted,
-    **dict.fromkeys(["crash", "cannot-start"], servers.crash),
-    "probe-kill": pods.probe_kill,
-    "pod-stuck": pods.stuck,
-    "restart-loop": servers.restart_loop,
-    "service-unhealthy": services.unhealthy,
-    "service-stayed-down": services.stayed_down,
-    "lost-write": writes.lost_write,
-    "duplicate-write": writes.duplicate,
-    **dict.fromkeys(["aborted-read", "garbage-read"], writes.wrong_read),
-    "stale-read": writes.stale_read,
-    **dict.fromkeys(writes.LIST_ANOMALIES, writes.list_anomaly),
-    **dict.fromkeys(["no-leader", "gray-outage"], waits.no_leader),
-    "not-following": waits.not_following,
-    "stale-leader": waits.stale_leader,
-    "not-serving": waits.not_serving,
-    "not-forwarding": waits.not_forwarding,
-    **dict.fromkeys(["did-not-reconnect", "slow-reconnect", "application-downtime"], applications.long_outage),
-    **dict.fromkeys(["application-exited", "application-restarted"], applications.exited),
-    **dict.fromkeys(["did-not-rejoin", "not-rewound"], waits.did_not_rejoin),
-    "writes-rejected": waits.writes_rejected,
-    "failover-undone": failovers.unprovoked_failover,
-    "unprovoked-failover": failovers.unprovoked_failover,
-    "failsafe-demotion": failovers.failsafe_demotion,
-    **dict.fromkeys(["ineligible-promoted", "stale-promotion"], failovers.wrong_promotion),
-    "unreplicated-write": failovers.unreplicated_write,
-    "two-promotions": failovers.two_promotions,
-    "not-caught-up": waits.not_caught_up,
-    **dict.fromkeys(["application-lost-write", "application-write-lost-by-cluster"], applications.lost_write),
-    "application-duplicate-write": applications.duplicate_write,
-    "application-refused-write-applied": applications.refused_write,
-    "overlap": leases.overlap,
-    "failover-timeout": leases.failover_timeout,
-    "token-reused": leases.bad_token,
-    "token-decreased": leases.bad_token,
-    "worked-after-expiry": leases.worked_after_expiry,
-}
-"""The function that diagnoses each code of a finding. It returns None if the proof has an unexpected form."""
+_OP_NUMBER = re.compile(r" \(op \d+\)|; from op \d+|, in op \d+")
+_ORDINARY_START = re.compile(r"(the|an?|no|none|in|with|after|every|term|epoch|timeline|writes|clients) ")
+"""Any other first word of a message may be the name of a host, a system or a setting, and keeps its case."""
+
+
+class ExplanationLine(NamedTuple):
+    """One line of "What happened": an event, or a group of events."""
+
+    time: int
+    """When the first event happened, in nanoseconds since the run began."""
+    text: str
+    op: int | None = None
+    """The index of the op that shows the event."""
+    host: str | None = None
+    """The server that the event is about."""
+    fault: str | None = None
+    """The ID of the fault that the line names."""
+    parts: Sequence[ExplanationLine] = ()
+    """For a group of events, a line for each of them."""
+    is_count: bool = False
+    """Whether `text` only counts the events, instead of listing them."""
+
+    def __str__(self) -> str:
+        return f"{timestamp(self.time):>10}  {self.text}"
 
 
 class Explanation(NamedTuple):
-    """Why and how a guarantee was violated, or a leader changed. The summary and lines are safe to print."""
+    """The evidence for a finding or an outage. All text is safe to print."""
 
     why: str
+    """The checker's message."""
     lines: list[ExplanationLine]
     """The events, in time order."""
     faults: list[str]
-    """The IDs of the faults that the lines name, the likeliest cause first."""
+    """The IDs of the faults nearest to the harm, in time order. `shrink` tries them first."""
     servers: list[str]
     """The servers to inspect."""
     focus: tuple[int, int] | None
     """The period that shows the harm and nearby faults, in nanoseconds since the run began."""
+    context: str = ""
+    """Sentences that introduce the lines: whether the cause is known, and each server's role before the first line."""
 
     def __str__(self) -> str:
-        """Returns the explanation as plain text: the summary, and then one line per event."""
-        return "\n".join([self.why, *map(_plain, self.lines)])
+        """Returns the explanation as plain text."""
+        return "\n".join(filter(None, [self.why, self.context, *map(str, self.lines)]))
+
+    def in_full(self) -> Explanation:
+        """Returns the explanation with a line for each event."""
+        return self._replace(lines=[part for line in self.lines for part in line.parts or [line]])
 
 
 NO_EXPLANATION = Explanation("", [], [], [], None)
@@ -131,104 +112,120 @@ def explanation_of(
         HistoryError: `ops` reads from a file that cannot be read.
     """
     worst = next((finding for finding in verdict.findings if guarantee in (None, finding.guarantee)), None)
-    return None if worst is None else explain_violation(RunEvidence.of(ops, [worst], is_shrunk), worst)
+    return None if worst is None else explain_violation(RunEvidence.of(ops, verdict.findings, is_shrunk), worst)
 
 
-def explain_violation(record: RunEvidence, violation: ViolationRecord) -> Explanation:
-    """Returns the explanation of a finding of any level, which must be one that `record` was built for."""
-    group, proof, reasoning = record.group_of(violation), record.proof(violation), DIAGNOSERS.get(violation.code)
-    if violation.explained_by == DNS_FAULT:
-        reasoning = waits.dns_outage
-    if "killed_by_probe" in violation.numbers:
-        reasoning = pods.probe_kill
-    cause = reasoning(group, violation, proof) if reasoning and proof else None
-    if cause is None:
-        cause = servers.generic_diagnosis(group, violation, proof)
-    cause = failovers.with_own_replica(cause, group)
-    cause = _with_change(cause, record.timeline.membership_history)
-    if violation.group and not group.has_one_leader:
-        cause = cause._replace(
-            why=f"In {group.words.group} {violation.group} on {join_names(group.voters)}: {cause.why}"
-        )
-    if cause.scope:
-        cause = circumstances.add_circumstances(cause, cause.scope, group, violation)
-    elif record.is_shrunk:
-        cause = leases.with_every_fault(cause, record.timeline)
-    cause = pods.with_pod_events(cause, group, violation)
-    notes = [note for note in record.timeline.notes if note.time <= violation.time]
-    lines = [*cause.lines, *(ExplanationLine(note.time, describe_note(note.text), note.op) for note in notes[-1:])]
-    return explanation_from(cause._replace(lines=lines, servers=cause.servers or violation.servers), record)
+def explain_violation(evidence: RunEvidence, finding: ViolationRecord, is_brief: bool = False) -> Explanation:
+    """Returns the explanation of a finding that `evidence` was built for, or of an `outage_record`.
 
-
-def explain_downtime(record: RunEvidence, summaries: Sequence[ApplicationSummary]) -> Explanation | None:
-    """Returns the explanation of the worst failover of any application, or else of its longest outage, or None."""
-    owners = {outage: application.name for application in summaries for outage in application.outages}
-    if not owners:
-        return None
-    worst = downtime_text.notable_outages(list(owners))[0]
-    # The faults are picked as they would be if this outage were a finding.
-    finding = ViolationRecord("", "", [], [], [], worst.until, worst.since, worst.until, application=owners[worst])
-    group = record.group_of(finding)
-    cause = applications.outage(group, owners[worst], worst)
-    assert cause.scope is not None
-    return explanation_from(circumstances.add_circumstances(cause, cause.scope, group, finding), record)
-
-
-def explanation_from(cause: Diagnosis, record: RunEvidence) -> Explanation:
-    """Turns a diagnosis into an explanation: keeps its most important lines, and sorts and escapes them."""
-    lines = _most_important(cause.lines)
-    faults = list(dict.fromkeys([*cause.faults, *(line.fault for line in lines if line.fault is not None)]))
-    lines.sort(key=lambda line: (line.time, line.fault is None))
+    `is_brief` leaves out what is too slow for each of hundreds of findings: the logs, and the `parts` of lines.
+    """
+    timeline = evidence.timeline_of(finding)
+    about = [event for source in SOURCES for event in source.about(evidence, finding)]
+    window = window_of(evidence, finding, about)
+    of_run = all_events(evidence, timeline)
+    events = [
+        one for one in of_run if one.time <= window.until and window.since <= (one.until or one.time) and one.text
+    ]
+    about += _proof_events(evidence, finding, [*events, *about], window)
+    added = [event._replace(is_major=True) for event in about]
+    events = grouping.merge_alike(sorted([*events, *added], key=lambda event: event.time))
+    cited = set(finding.ops)
+    proof = {*added, *(event for event in events if event.is_major and not cited.isdisjoint(event.ops))}
+    groups = grouping.into_lines(events, proof, window.moments)
+    lines = [_line(group, timeline, is_brief) for group in groups]
+    near = [event for group in groups if len(group) <= LISTED_MAX for event in group if event.time >= window.near_since]
+    roles = _roles_before(of_run, window.since)
+    context = [_describe_cause(finding, events), roles and f"Roles before these events: {roles}."]
     return Explanation(
-        cause.why and sentence(cause.why, _names(record)),
-        [_printable(line, record) for line in lines],
-        faults,
-        list(cause.servers),
-        _focus(cause.moment, lines, record.timeline.now),
+        _summary(finding),
+        lines,
+        [visible(event.fault) for event in near if event.fault],
+        list(finding.servers),
+        _focus(window.harm, lines, timeline.now),
+        visible(" ".join(filter(None, context))),
     )
 
 
-def _with_change(cause: Diagnosis, membership_history: MembershipHistory) -> Diagnosis:
-    """Returns the diagnosis with a sentence added if a membership change was pending during the harm."""
-    undecided = [change for change in membership_history.changes.values() if change.is_undecided(*cause.moment)]
-    if not undecided:
-        return cause
-    return cause._replace(why=f"{cause.why}. At the time, {undecided[-1].noun} was still pending")
+def _summary(finding: ViolationRecord) -> str:
+    """Returns the checker's message as a sentence, without the numbers of the ops that the lines show."""
+    message = _OP_NUMBER.sub("", finding.message).removesuffix(".")
+    return sentence(message, ()) if _ORDINARY_START.match(message) else visible(f"{message}.")
 
 
-def _most_important(candidates: Iterable[ExplanationLine | None]) -> list[ExplanationLine]:
-    """Returns the first `LINES_MAX` lines, skipping None and duplicates of the same event."""
-    lines: dict[tuple[int, str], ExplanationLine] = {}
-    for line in filter(None, candidates):
-        if len(lines) < LINES_MAX:
-            lines.setdefault((line.time, line.fault or line.text), line)
-    return list(lines.values())
+def _proof_events(
+    evidence: RunEvidence, finding: ViolationRecord, events: Sequence[RunEvent], window: ExplainedPeriod
+) -> Iterator[RunEvent]:
+    """Yields the ops of a finding's proof that none of the `events` stands for, and the passing of its deadline."""
+    told = {index for event in events for index in event.ops}
+    by_name: defaultdict[str, list[Op]] = defaultdict(list)
+    for op in evidence.proof(finding):
+        # A fault's line covers all of its ops. A finding with a period cites states only for their roles.
+        is_covered = op.process == "nemesis" or (op.f == "state" and finding.since is not None)
+        if not is_covered and window.since <= op.time <= window.until:
+            by_name[op.f].append(op)
+    for ops in by_name.values():
+        # A proof may cite hundreds of similar requests. The report links to all of them.
+        answers = [op for op in ops if op.type != "invoke"] or ops
+        for op in answers[:1] + answers[1:][-1:]:
+            if op.index not in told:
+                hosts = tuple(host for host in evidence.timeline.lanes if host in (op.process, op.server))
+                yield RunEvent(op.time, describe_op(op, evidence.timeline), "cited op", hosts, (op.index,))
+    if "waited_s" in finding.numbers:
+        roles = _roles_before(all_events(evidence, evidence.timeline_of(finding)), finding.time)
+        yield RunEvent(finding.time, f"the deadline passes. Last known roles: {roles or 'none'}", "missed deadline")
 
 
-def _focus(moment: tuple[int, int], lines: list[ExplanationLine], end: int) -> tuple[int, int]:
-    """Returns the period for the timeline to show: the harm (`moment`), the faults just before it, and a margin.
+def _line(events: Sequence[RunEvent], timeline: Timeline, is_brief: bool) -> ExplanationLine:
+    """Returns the line for one event, or the line that lists or counts several."""
+    first = events[0]
+    if len(events) == 1:
+        text = _sentence(grouping.clause_of(first, timeline.transitions), timeline)
+        host = first.hosts[0] if len(first.hosts) == 1 else None
+        return ExplanationLine(
+            first.time, text, next(iter(first.ops), None), host, first.fault and visible(first.fault)
+        )
+    parts = [] if is_brief and len(events) > LISTED_MAX else [_line([event], timeline, is_brief) for event in events]
+    if len(events) <= LISTED_MAX:
+        texts = [part.text for part in parts]
+        for position, event in enumerate(events):
+            if event.time - first.time > grouping.TOGETHER_NS:
+                texts[position] = f"At {timestamp(event.time)}: {texts[position]}"
+        if len(text := " ".join(texts)) <= LISTED_LENGTH_MAX:
+            return ExplanationLine(first.time, text, parts=parts)
+    return ExplanationLine(first.time, _sentence(grouping.count_events(events), timeline), parts=parts, is_count=True)
+
+
+def _describe_cause(finding: ViolationRecord, events: Sequence[RunEvent]) -> str:
+    """Returns a sentence that keeps the reader from taking the faults for the cause. "" if none is needed."""
+    if not any(event.fault for event in events):
+        return "No fault was active."
+    if finding.explained_by or finding.setting or finding.advice or not finding.guarantee:
+        return ""
+    return "Root cause unknown."
+
+
+def _roles_before(events: Sequence[RunEvent], time: int) -> str:
+    """Lists the last known role of each server before `time`. Returns "" if none had a role yet."""
+    roles = {host: event.role for event in events if event.role and event.time < time for host in event.hosts}
+    hosts_by_role: defaultdict[str, list[str]] = defaultdict(list)
+    for host, role in sorted(roles.items()):
+        hosts_by_role[role].append(host)
+    return "; ".join(grouping.with_subject(hosts, role) for role, hosts in hosts_by_role.items())
+
+
+def _focus(harm: tuple[int, int], lines: list[ExplanationLine], end: int) -> tuple[int, int]:
+    """Returns the period for the timeline to show: the harm, the faults just before it, and a margin.
 
     `end` is the end of the run.
     """
-    since, until = moment
+    since, until = harm
     since = min([since, *(line.time for line in lines if line.fault and line.time >= since - NEAR_NS)])
     margin = max(MARGIN_MIN_NS, (until - since) // 8)
     return max(0, since - margin), min(max(end, until), until + margin)
 
 
-def _printable(line: ExplanationLine, record: RunEvidence) -> ExplanationLine:
-    """Returns the line with its text as a full sentence, and with control characters escaped."""
-    return line._replace(text=sentence(line.text, _names(record)), fault=line.fault and visible(line.fault))
-
-
-def _names(record: RunEvidence) -> list[str]:
-    """Returns the names that keep their case at the start of a sentence: those of hosts and applications."""
-    timeline = record.timeline
-    if timeline.run is None:
-        return list(timeline.lanes)
-    return [*timeline.lanes, *timeline.run.applications]
-
-
-def _plain(line: ExplanationLine) -> str:
-    """Formats the line as plain text, after its timestamp."""
-    return f"{timestamp(line.time):>10}  {line.text}{' (inferred)' if line.inferred else ''}"
+def _sentence(clause: str, timeline: Timeline) -> str:
+    """Returns a clause as a printable sentence, in which the name of a host or an application keeps its case."""
+    names = [*timeline.lanes, *timeline.run.applications] if timeline.run else timeline.lanes
+    return sentence(clause, names)

@@ -16,6 +16,11 @@ US = 1_000
 _MS = 1_000_000
 _S = 1_000 * _MS
 
+QUOTE_MAX = 160
+"""Maximum length of a quoted server or client message, in characters."""
+QUOTE_MIN = 60
+"""A message is never cut to fewer characters than this just to end it at a better place."""
+
 _CONTROL = {"Cc", "Cf", "Cs", "Zl", "Zp"}
 
 
@@ -32,6 +37,21 @@ def visible(text: str) -> str:
 def truncate(text: str, length_max: int, ending: str = " ...") -> str:
     """Returns `text`, or its first `length_max` characters followed by `ending` if it is longer."""
     return text if len(text) <= length_max else text[:length_max] + ending
+
+
+def in_quotes(text: str, length_max: int = QUOTE_MAX) -> str:
+    """Returns the text in double quotes, on one line and truncated to at most `length_max` characters.
+
+    If enough text remains, the cut moves back so that it splits neither a word nor a quotation within the text.
+    """
+    text = " ".join(text.split())
+    if len(text) <= length_max:
+        return f'"{text}"'
+    end = text.rfind(" ", QUOTE_MIN, length_max + 1)
+    kept = text[:end] if end >= 0 else text[:length_max]
+    if kept.count('"') % 2 == 1 and kept.rindex('"') >= QUOTE_MIN:
+        kept = kept[: kept.rindex('"')].rstrip(" (")
+    return f'"{kept} ..."'
 
 
 def sentence(clause: str, hosts: Iterable[str]) -> str:

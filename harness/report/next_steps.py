@@ -27,7 +27,7 @@ from onethrone.checker.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.filesystem import files
-from onethrone.harness.report.causes.record import RunEvidence
+from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.formatting import as_dict, visible
 from onethrone.harness.results.folder import resolve

@@ -68,11 +68,6 @@ class OutageAnalyzer:
         """Returns the hosts that may vote at `since` or at `until`."""
         return list(dict.fromkeys(self._timeline.voters_at(since) + self._timeline.voters_at(until)))
 
-    def dns_fault_ending_at(self, time: int) -> InjectedFault | None:
-        """Returns the DNS fault that ended exactly at `time` (in nanoseconds), or None."""
-        ended = (impact.fault for impact in self._faults.during(time, time) if impact.until == time)
-        return next((fault for fault in ended if "lookups" in fault.parameters), None)
-
     def activities(self, host: str, since: int, until: int) -> list[Activity]:
         """Returns the server's main activities from `since` to `until`, in order of first occurrence."""
         alike: dict[tuple[object, ...], Activity] = {}

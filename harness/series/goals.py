@@ -103,7 +103,7 @@ def explain(run: Path, verdict: Verdict, goal: str, is_shrunk: bool = False) -> 
 
     `is_shrunk` says that the run is the result of shrinking. Raises HistoryError if its history cannot be read.
     """
-    from onethrone.harness.report.causes.record import RunEvidence  # slow to import
+    from onethrone.harness.report.events.evidence import RunEvidence  # slow to import
     from onethrone.harness.report.explanation import explain_violation
 
     finding = worst_finding(verdict, goal)

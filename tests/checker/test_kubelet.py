@@ -245,7 +245,7 @@ def test_a_panic_that_the_injector_never_saw_fails(tmp_path: Path, volume_type: 
     explanation = str(explanation_of(builder.ops, verdict))
     assert "n1 exited with status 2" in explanation
     assert PANIC[0] in explanation
-    assert ("without a persistent volume" in explanation) == (volume_type == "emptyDir")
+    assert ("no PersistentVolumeClaim" in explanation) == (volume_type == "emptyDir")
     assert ("n1 came back in a new pod with nothing in /data" in verdict.summary) == (volume_type == "emptyDir")
 
 

@@ -138,4 +138,4 @@ def test_a_crash_in_a_new_pod_names_the_folders_that_it_kept(tmp_path: Path, is_
     if is_replaced:
         kubelet(builder, "replaced", 11, volumes={"/data": "emptyDir", "/srv": "persistentVolumeClaim"})
     exited(builder, 14, 2, PANIC)
-    assert ("kept only /srv." in explained(builder, checked(builder, tmp_path))) == is_replaced
+    assert ("keeps only /srv." in explained(builder, checked(builder, tmp_path))) == is_replaced

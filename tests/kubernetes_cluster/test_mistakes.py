@@ -82,7 +82,7 @@ def test_the_same_server_passes_without_a_planted_bug(tmp_path: Path) -> None:
         ("etcd-ordered-ready", "OrderedReady waited for etcd-0"),
         ("etcd-ready-dns", "publishNotReadyAddresses"),
         ("etcd-probe-loop", "Give the server enough time with a startup probe"),
-        ("etcd-wrong-mount", "which kept only /var/lib/etcd"),
+        ("etcd-wrong-mount", "which keeps only /var/lib/etcd"),
     ],
 )
 def test_manifests_that_prevent_a_recovery_fail_with_the_reason(variant: str, reason: str, tmp_path: Path) -> None:

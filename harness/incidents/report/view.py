@@ -17,10 +17,9 @@ from onethrone.harness.incidents.analysis.summarize import summarize_history
 from onethrone.harness.incidents.analysis.summary_file import FILE_NAME, Clue, Incident, Leader, LeaderGap, SymptomCount
 from onethrone.harness.incidents.report.wall_clock import WallClock
 from onethrone.harness.incidents.report.wording import SIGNS, Wording, gap_bounds, gap_length, notable_gap
-from onethrone.harness.report.causes.lines import ExplanationLine
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.changes.table import ROWS_MAX, ChangeRow, ChangeTable, DurationCell, Quote, most_important
-from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation
+from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, ExplanationLine
 from onethrone.harness.report.formatting import duration, sentence, thousands, visible
 from onethrone.harness.results.run_op import run_of
 

@@ -1,4 +1,4 @@
-"""Builds the report's section on one group's elections, and the explanation of the most notable election.
+"""Builds the report's section on one group's elections.
 
 The section has a row for each leader change, and describes the long outages. If there are enough outages, it also
 charts their durations by cause. The chart has a logarithmic axis, so that both 200 ms and 20 s fit.
@@ -18,6 +18,7 @@ from statistics import median
 from typing import NamedTuple
 
 from onethrone.checker import run_stats
+from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import plural
@@ -41,8 +42,7 @@ from onethrone.harness.report.election_text import (
     quote_of,
     quote_reason,
 )
-from onethrone.harness.report.elections.election_explanation import explain_election, most_notable
-from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation
+from onethrone.harness.report.events.window import outage_record
 from onethrone.harness.report.formatting import duration, timestamp, visible
 from onethrone.harness.report.outages import OutageAnalyzer
 from onethrone.harness.report.server_logs.logs import ServerLogs
@@ -119,8 +119,8 @@ class ElectionView(NamedTuple):
     changes: ChangeTable
     long_outages: list[LongOutage]
     chart: Chart | None
-    explanation: Explanation
-    """The explanation of the most notable election. It has no lines if no leader was lost."""
+    longest_outage: ViolationRecord | None
+    """What the report of a run without findings explains. None if no leader was lost."""
 
 
 def election_view(
@@ -140,23 +140,15 @@ def election_view(
         rows_max: Maximum number of table rows. A tenth as many long outages are described.
     """
     words, elections, analyzer = timeline.words, elections_of(timeline, table, violations), OutageAnalyzer(timeline)
-    notable = most_notable(elections, table.run.convergence_ns)
-    loss = notable.loss if notable else None
-    explanation = (
-        explain_election(notable, quote_of(loss, logs), analyzer, words) if notable and loss else NO_EXPLANATION
-    )
     outages = outages_after_startup(table)
-    longest = max(outages, key=lambda outage: outage[1] - outage[0], default=(0, 0))
-    if notable and longest[1] - longest[0] > notable.length_ns:
-        explanation = _with_longer_outage(explanation, notable, longest, words)
     return ElectionView(
-        _table(elections, notable, table, timeline, logs, rows_max),
+        _table(elections, table, timeline, logs, rows_max),
         [
             LongOutage(since, until, number, _server_summaries(analyzer, since, until, logs, words))
             for since, until, number in _long_outages(table, violations, timeline.group, math.ceil(rows_max / 10))
         ],
         _chart(outages, elections, words),
-        explanation,
+        _longest_outage(outages, table, timeline.group),
     )
 
 
@@ -168,18 +160,17 @@ def outages_after_startup(table: Table) -> list[tuple[int, int]]:
     ]
 
 
-def _with_longer_outage(
-    explanation: Explanation, election: Election, outage: tuple[int, int], words: Vocabulary
-) -> Explanation:
-    """Returns an election's explanation with a sentence added on `outage`, the run's longest time without a leader.
-
-    It stays unchanged if the election and the outage have the same rounded length.
-    """
-    length = duration(outage[1] - outage[0])
-    if length == duration(election.length_ns):
-        return explanation
-    longest = f"The longest time without a {words.leader} was {length}, starting at {timestamp(outage[0])}."
-    return explanation._replace(why=f"{explanation.why} {longest}")
+def _longest_outage(outages: Sequence[tuple[int, int]], table: Table, group: str | None) -> ViolationRecord | None:
+    """Returns the longest of the outages, or None. Its message says if a majority was certainly missing."""
+    if not outages:
+        return None
+    since, until = max(outages, key=lambda outage: outage[1] - outage[0])
+    leader = table.run.words.leader
+    message = f"the longest time without a {leader} was {duration(until - since)}, from {timestamp(since)}"
+    no_majority = conditions(table, "sure").where(lambda state: state.majority is None)
+    if 2 * no_majority.within(since, until).length_ns > until - since:
+        message += f". For most of that time, there was no healthy majority to elect a {leader}"
+    return outage_record(message, since, until, group)
 
 
 # ---- the table -----------------------------------------------------------------------------------------------------
@@ -187,7 +178,6 @@ def _with_longer_outage(
 
 def _table(
     elections: list[Election],
-    notable: Election | None,
     table: Table,
     timeline: Timeline,
     logs: ServerLogs,
@@ -195,14 +185,13 @@ def _table(
 ) -> ChangeTable:
     """Builds the table of elections.
 
-    If there are more than `rows_max`, it keeps the `notable` election, those whose epoch had two leaders, and the
-    longest.
+    If there are more than `rows_max`, it keeps those whose epoch had two leaders, and the longest.
     """
     run, outages = table.run, Intervals(outages_after_startup(table))
     leader, shared = run.words.leader, shared_epochs(timeline.leaderships_of(timeline.group))
 
-    def importance(election: Election) -> tuple[bool, bool, int]:
-        return notable is not None and election.loss is notable.loss, election.epoch in shared, election.length_ns
+    def importance(election: Election) -> tuple[bool, int]:
+        return election.epoch in shared, election.length_ns
 
     shown = most_important(elections, importance, rows_max)
     phases = [name for name in _PHASES if name == "Election" or any(map(_PHASES[name], shown))]

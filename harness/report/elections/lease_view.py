@@ -11,8 +11,6 @@ from onethrone.checker.leases.mutual_exclusion import describe_spans
 from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord
 from onethrone.checker.schema import LeaseTerms
-from onethrone.harness.report.causes.leases import describe_lease_failover, explain_lease_failover
-from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.changes.lease_failovers import (
     SLACK_NS,
     LeaseFailover,
@@ -30,8 +28,9 @@ from onethrone.harness.report.changes.table import (
     summarize_causes,
 )
 from onethrone.harness.report.chart.drawing import leader_row
-from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_from
-from onethrone.harness.report.formatting import US, duration, sentence, visible
+from onethrone.harness.report.events.window import outage_record
+from onethrone.harness.report.faults import fault_name
+from onethrone.harness.report.formatting import US, duration, sentence, timestamp, visible
 from onethrone.harness.report.violations import span_of
 from onethrone.harness.timeline.timeline import Timeline
 
@@ -49,20 +48,19 @@ class LeaseView(NamedTuple):
     setup: str
     """Such as "3 candidates, 15 s lease in kubernetes"."""
     changes: ChangeTable
-    explanation: Explanation
-    """The explanation of the slowest leader change, or of one with an overlap."""
+    longest_outage: ViolationRecord | None
+    """What the report of a run without findings explains. None if there always was a leader."""
     data: dict[str, Any]
     """The data for `static/lease.js`. The leader row shows who works, and an "epoch" numbers a leadership."""
 
 
 def lease_view(
-    record: RunEvidence, table: Table, findings: Sequence[ViolationRecord], noted: Sequence[ViolationRecord]
+    timeline: Timeline, table: Table, findings: Sequence[ViolationRecord], noted: Sequence[ViolationRecord]
 ) -> LeaseView | None:
     """Builds the lease sections of a run's report, or returns None if the run has no lease.
 
     `findings` are in the order in which the report numbers them, and `noted` are those without a number.
     """
-    timeline = record.timeline
     if timeline.lease is None:
         return None
     overlaps: list[_Overlap] = [(number, one) for number, one in enumerate(findings, 1) if one.code == "overlap"]
@@ -71,15 +69,22 @@ def lease_view(
     gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
     leaderless = Intervals(gaps)
     rows = [_row(timeline, failover, overlaps, leaderless) for failover in failovers]
-    slowest = max(zip(failovers, rows, strict=True), key=lambda pair: _importance(pair[1]), default=None)
-    explanation = explanation_from(explain_lease_failover(timeline, slowest[0]), record) if slowest else NO_EXPLANATION
     return LeaseView(
         timeline.lease,
         _setup(timeline, timeline.lease),
         _table(timeline, rows),
-        explanation,
+        _longest_outage(gaps),
         _data(timeline, gaps, overlaps),
     )
+
+
+def _longest_outage(gaps: Sequence[tuple[int, int]]) -> ViolationRecord | None:
+    """Returns the longest of the periods in which no candidate worked as leader, or None if there is none."""
+    if not gaps:
+        return None
+    since, until = max(gaps, key=lambda gap: gap[1] - gap[0])
+    message = f"the longest time without a leader was {duration(until - since)}, from {timestamp(since)}"
+    return outage_record(message, since, until)
 
 
 def _data(timeline: Timeline, gaps: Sequence[tuple[int, int]], overlaps: Sequence[_Overlap]) -> dict[str, Any]:
@@ -144,7 +149,7 @@ def _row(timeline: Timeline, failover: LeaseFailover, overlaps: Sequence[_Overla
     return ChangeRow(
         failover,
         (failover.until, None),
-        sentence(describe_lease_failover(timeline, failover), timeline.transitions),
+        sentence(_describe_loss(timeline, failover), timeline.transitions),
         [],
         [
             DurationCell(duration(failover.until - disruption.since) if disruption else ""),
@@ -153,6 +158,18 @@ def _row(timeline: Timeline, failover: LeaseFailover, overlaps: Sequence[_Overla
         visible(failover.new.host),
         again + ("" if failover.epoch is None else f", token\u00a0{failover.epoch}"),
     )
+
+
+def _describe_loss(timeline: Timeline, failover: LeaseFailover) -> str:
+    """Returns why the old holder lost its lease, such as "n2 was isolated from the lock service"."""
+    host, blame = failover.old.host, failover.blame
+    if disruption := blame.disruption:
+        store = "the lock service" if timeline.voters else "the other candidates"
+        clause, fault = CAUSES[disruption.cause].in_run, fault_name(disruption.fault)
+        return clause.format(old=disruption.host, was="was", hit="was", servers=store, fault=fault)
+    if blame.exit is not None:
+        return f"{host} exited on its own ({blame.exit.ending or blame.exit.reason})"
+    return f"no fault affected {host}"
 
 
 def _gap_or_overlap(failover: LeaseFailover, overlaps: Sequence[_Overlap], leaderless: Intervals) -> DurationCell:

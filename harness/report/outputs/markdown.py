@@ -153,9 +153,9 @@ def _explanation(explanation: Explanation) -> Iterator[str]:
     """Yields the "What happened" section as a numbered list, or nothing if the explanation has no lines."""
     if explanation.lines:
         yield "### What happened"
-        yield from filter(None, [text(explanation.why)])
+        yield from filter(None, [text(explanation.why), text(explanation.context)])
         yield "\n".join(
-            f"{number}. **{timestamp(line.time)}** {text(line.text)}{' *(inferred)*' if line.inferred else ''}"
+            f"{number}. **{timestamp(line.time)}** {text(line.text)}"
             for number, line in enumerate(explanation.lines, 1)
         )
 

@@ -40,7 +40,7 @@ def test_an_outage_behind_an_inferred_proxy_is_a_warning_that_names_the_setting(
 ) -> None:
     builder = behind_proxy(back_at, fails_at=fails_at, inferred={"via": 'proxy = "lb:5000"'}).finish(200)
     verdict = builder.check(tmp_path)
-    assert "through lb:5000 failed" in str(explanation_of(builder.ops, verdict))
+    assert "Requests to lb:5000 keep failing" in str(explanation_of(builder.ops, verdict))
     assert (verdict.outcome, [warning.code for warning in verdict.warnings]) == ("warnings", [code])
     assert 'add proxy = "lb:5000" to [settings]' in verdict.warnings[0].advice
 
@@ -50,7 +50,7 @@ def test_an_application_that_did_not_reconnect_is_told_once_with_its_error(tmp_p
     verdict = builder.check(tmp_path)
     assert verdict.headline.count("could not write") == 1
     assert "clients got 'read-only'" in verdict.violations[0].message
-    assert 'Clients kept getting "read-only"' in str(explanation_of(builder.ops, verdict))
+    assert 'keep failing with "read-only"' in str(explanation_of(builder.ops, verdict))
     assert "could not write" in write_report(tmp_path, verdict, tmp_path / "report.html", "").read_text()
 
 

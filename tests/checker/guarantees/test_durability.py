@@ -261,4 +261,4 @@ def test_a_value_that_is_listed_twice_fails_the_run_if_its_write_may_have_been_r
     assert verdict.valid == valid
     assert {one.code for one in verdict.violations} <= {"duplicate-write"}
     told = explanation_of(builder.ops, verdict)
-    assert (told.faults if told else []) == ["f1"] * (valid is False)
+    assert (told.faults[:1] if told else []) == ["f1"] * (valid is False)

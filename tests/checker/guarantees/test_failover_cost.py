@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.conclusion import conclusion
+from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import explain_violation, explanation_of
 from onethrone.harness.report.outputs.page import write_report
 from tests.checker.primary_builder import PrimaryHistoryBuilder
@@ -63,8 +63,8 @@ def test_a_guarantee_fails_the_run_beyond_its_limit(run: dict[str, Any], codes: 
     assert "Two primaries accepted" in page
     if codes:
         told = str(explanation_of(builder.ops, verdict))
-        assert "n1 had not yet stepped down and kept acknowledging writes" in told
-        assert "No fault affected" not in told
+        assert re.search("(?s)n2 becomes the leader.*n1 acknowledges", told)
+        assert "No fault was" not in told
 
 
 def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path: Path) -> None:
@@ -74,8 +74,6 @@ def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path
     assert "Lost 20 of 76 acknowledged writes on the primary (the servers diverged)" in verdict.headline
     (absent,) = [warning for warning in verdict.warnings if warning.code == "did-not-rejoin"]
     assert (absent.servers, "use_pg_rewind" in absent.advice) == (["n1"], True)
-    why = explain_violation(RunEvidence.of(builder.ops, [absent]), absent).why
-    assert why.startswith("n1 never rejoined after n2 took over")
 
 
 def test_no_replication_setting_is_advised_if_the_primary_fell_without_a_fault(tmp_path: Path) -> None:
@@ -176,7 +174,7 @@ def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
     builder.promote("n1", 11.2)
     builder.writes("n1", 12, 12, 62)
     verdict = builder.finish(n1=[[12, 61]], n2=[[12, 61]]).check(tmp_path)
-    assert "n1 became the leader again after a restart" in str(explanation_of(builder.ops, verdict))
+    assert re.search("(?s)n1 starts.*n1 becomes the leader", str(explanation_of(builder.ops, verdict)))
     assert "Check its persistence" in verdict.violations[0].advice
 
 
@@ -214,8 +212,7 @@ def test_an_application_that_does_not_find_the_primary_is_a_warning(
     assert [round(warning.numbers["duration_s"]) for warning in slow] == ([51] if is_named else [])
     for warning in slow:
         explanation = explain_violation(RunEvidence.of(builder.ops, [warning]), warning)
-        assert explanation.why.startswith("Writes through proxy failed although n1 was accepting writes")
-        assert explanation.lines[-1].text.startswith("The application still has not recovered")
+        assert "to proxy" in str(explanation)
 
 
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])
@@ -236,4 +233,4 @@ def test_a_primary_that_is_left_without_its_replicas_is_named(required: int, is_
 )
 def test_a_failed_run_names_only_the_exceeded_limits(run: dict[str, Any], options: list[str], tmp_path: Path) -> None:
     verdict = split_brain(run).finish(n1=KEPT, n2=KEPT).check(tmp_path)
-    assert re.findall(r"--max-[a-z-]+", conclusion(tmp_path, verdict)) == options
+    assert re.findall(r"--max-[a-z-]+", conclusion(tmp_path, verdict, with_explanation=False)) == options

@@ -10,7 +10,7 @@ import pytest
 from onethrone.checker.guarantees.linearizable import GUARANTEE, HEALTHY_TRIES_MIN, TRIES_MIN
 from onethrone.checker.history import HistoryError
 from onethrone.harness.report import list_picture
-from onethrone.harness.report.causes.record import RunEvidence
+from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import explain_violation
 from tests.checker.forgetful import Forgetful
 from tests.checker.history_builder import HistoryBuilder, good

@@ -84,7 +84,7 @@ def test_a_late_follower_is_named(follows_at: int | None, length: str, tmp_path:
     assert outcome(verdict) == [("not-following", "n1")]
     assert f"n1 did not rejoin for {length} after a restart" in verdict.headline
     assert "`boot_s` (now 60 s)" in verdict.violations[0].advice
-    assert "n1 restarted, but did not rejoin in time" in str(explanation_of(builder.ops, verdict))
+    assert "Last known roles: n1 has no leader" in str(explanation_of(builder.ops, verdict))
 
 
 def test_a_follower_that_was_not_restarted_has_only_the_failover_deadline(tmp_path: Path) -> None:
@@ -157,7 +157,7 @@ def test_a_follower_must_forward_writes_if_followers_did_before(
     builder = finish(refusing(times, *forwarding, accepts_at=accepts_at))
     verdict = builder.check(tmp_path)
     assert outcome(verdict) == expected
-    assert ("did not forward writes" in str(explanation_of(builder.ops, verdict))) == bool(verdict.violations)
+    assert ("No write through n1" in str(explanation_of(builder.ops, verdict))) == bool(verdict.violations)
 
 
 def test_a_member_that_always_refused_writes_may_go_on_doing_so(tmp_path: Path) -> None:

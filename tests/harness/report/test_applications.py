@@ -101,16 +101,14 @@ def test_a_write_that_the_application_lost_is_not_blamed_on_the_cluster(tmp_path
     verdict = failover(lost=300).check(tmp_path)
     text = conclusion(tmp_path, verdict)
     assert "PASSED WITH WARNINGS: api lost 1 of 250 acknowledged writes" in text
-    assert "api acknowledges the write 300, which is later lost" in text
+    assert "api acknowledges the write 300" in text
     assert "56 writes by Onethrone's own clients (none lost)" in text
 
 
 def test_a_duplicate_is_explained_with_its_fault_and_its_request(tmp_path: Path) -> None:
     text = conclusion(tmp_path, failover(repeated=102).check(tmp_path))
-    assert text.startswith("api stored a write twice, although Onethrone sent it once.")
-    assert "Onethrone asks api to write the value 102." in text
-    assert "10.000 s" in text.splitlines()[1], "the kill of n1"
-    assert f'the request ends with "{READ_ONLY}", so its outcome is unknown' in text
+    assert "10.000 s" in text.splitlines()[2], "the kill of n1"
+    assert f'The write 102 to api has an unknown outcome ("{READ_ONLY}")' in text
 
 
 def test_an_application_that_partly_works_is_not_called_down() -> None:

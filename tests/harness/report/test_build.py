@@ -214,8 +214,8 @@ def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_l
     assert (drawn["a"], drawn["t"], drawn["b"]) == tuple(
         t // 1000 for t in (violation.since, violation.time, violation.until)
     )
-    assert [line.time for line in row.explanation.lines[-3:]] == [violation.since, violation.time, violation.until]
-    assert row.explanation.faults[0] == "f2", "the pause of the leader, and not the stop of a follower"
+    assert [line.time for line in row.explanation.lines if "deadline passes" in line.text] == [violation.time]
+    assert "f2" in row.explanation.faults, "the pause of the leader"
     [(since, until)] = [one.span for one in silent_leader["figures"] if one.label == "longest time without a leader"]
     assert until - since == pytest.approx(violation.until - violation.since, abs=1e6)
 

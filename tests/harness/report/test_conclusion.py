@@ -6,9 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.report.causes.lines import fault_end_suffix
 from onethrone.harness.report.conclusion import conclusion
-from onethrone.harness.timeline.timeline import Timeline
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.checker.lease_builder import LeaseHistoryBuilder
 from tests.checker.primary_builder import PrimaryHistoryBuilder
@@ -64,9 +62,7 @@ def test_a_primary_that_lost_an_append_has_not_kept_all(second: list[int], tmp_p
     assert "Not tested  lost writes" not in output
 
 
-@pytest.mark.parametrize(
-    ("outcome", "line"), [("info", "sends a write to a server"), ("fail", "for a write to a server")]
-)
+@pytest.mark.parametrize(("outcome", "line"), [("info", "n2 answers a read"), ("fail", "the write 9 to lb:5000")])
 def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_path: Path) -> None:
     kept = [[1, 5], [9, 9]] if outcome == "fail" else [[1, 5]]
     builder = ending_with(good(), n1=kept, n2=kept, n3=kept)
@@ -78,7 +74,7 @@ def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_pa
 
 def test_a_write_that_some_server_still_has_is_not_told_as_lost(tmp_path: Path) -> None:
     output = shown(ending_with(good(), n1=[[1, 1]], n2=[], n3=[]), tmp_path)
-    assert "acknowledges a write that is later missing on n2" in output
+    assert "missing from the final read on n2 and n3, but n1 has it" in output
 
 
 def test_a_kill_stands_where_it_struck_although_its_restart_kills_again(tmp_path: Path) -> None:
@@ -86,14 +82,4 @@ def test_a_kill_stands_where_it_struck_although_its_restart_kills_again(tmp_path
     builder.stopped("n1", at=7.112)
     builder.started("n1", at=7.114)
     builder.state("n1", at=7.111, accepted_epoch=1, current_epoch=1)
-    assert "5.100 s  n1 is killed. It is restarted at 7.100 s." in shown(builder, tmp_path)
-
-
-def test_a_server_that_another_fault_keeps_down_is_not_called_restarted() -> None:
-    builder = good()
-    builder.fault("f3", "stop", [{"down": ["n1"]}], begin=5.5, end=6.0, hosts=["n1"])
-    timeline = Timeline.of(builder.ops)
-    assert [fault_end_suffix(timeline, timeline.faults[name], 0) for name in ("f2", "f3")] == [
-        ". It is restarted at 7.100 s",
-        ". This fault ends at 6.000 s",
-    ]
+    assert "5.100 s  n1 is killed (fault ends at 7.100 s)." in shown(builder, tmp_path)

@@ -24,8 +24,7 @@ def test_the_explanation_of_a_simulated_gray_outage_names_its_fault(tmp_path: Pa
     run = onethrone.simulate(seed=1, servers=3, schedule=mute, bug="leader-silence-ignored", results=tmp_path)
     explanation = explanation_of(read(run.folder), check(run.folder), "gray-failures")
     assert explanation is not None
-    assert "This happened with a one-way " in explanation.why
-    assert explanation.why.endswith(" n3.")
+    assert "a one-way " in explanation.why
     assert explanation.faults == ["f1"]
     assert onethrone.simulate(seed=1, servers=3, schedule=mute, results=tmp_path).valid is True
 

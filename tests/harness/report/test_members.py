@@ -65,9 +65,9 @@ def test_a_loss_during_a_change_names_both(tmp_path: Path) -> None:
 def test_a_removed_server_that_deposes_the_leader_is_named(tmp_path: Path) -> None:
     view = view_of(disrupted(), tmp_path)
     assert [row.change.cause for row in view["changes"].rows] == ["start", "disrupted"]
-    assert view["opening"].why.startswith("n3 had been removed")
+    assert "The removal of n3" in str(view["opening"])
     explanation = view_of(disrupted(times=12), tmp_path)["opening"]
-    assert explanation.why.endswith("The removed member n3 was still running.")
+    assert "the removed server n3 still running" in explanation.why
     assert explanation.faults == ["f1"]
 
 
@@ -77,7 +77,7 @@ def test_the_explanation_says_of_which_voters_a_majority_is(tmp_path: Path) -> N
     builder.campaigns("n3", 4, at=22)
     builder.campaigns("n4", 4, at=22)
     lines = [line.text for line in view_of(builder, tmp_path)["opening"].lines]
-    assert "From here on, n3 and n4 are a healthy majority (the voters are n2, n3 and n4)." in lines
+    assert any(line.endswith("The voters are then n2, n3 and n4.") for line in lines)
 
 
 def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path) -> None:

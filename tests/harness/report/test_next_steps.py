@@ -157,7 +157,7 @@ def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path
 def test_the_terminal_gets_the_explanation_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
     explanation, finding, step = str(make_briefing(folder, check(folder))).split("\n\n")
-    assert "forgotten their term" in explanation
+    assert "after a restart, down from term 4" in explanation
     assert "0.3.16" in finding
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
 
@@ -168,7 +168,7 @@ def test_a_warning_is_explained_and_can_be_shrunk(tmp_path: Path) -> None:
     (tmp_path / "history.jsonl").write_bytes(history)
     (tmp_path / "schedule.json").write_text("{}")
     assert check(tmp_path).outcome == "warnings"
-    assert make_briefing(tmp_path, check(tmp_path)).explanation.startswith("After n2 was paused")
+    assert "n2 is paused" in make_briefing(tmp_path, check(tmp_path)).explanation
     assert commands_of(tmp_path) == ["shrink RUN", "run --schedule RUN", "report RUN --to md", "pack RUN"]
 
 
@@ -218,5 +218,5 @@ def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path
 
 
 def test_the_explanation_of_an_own_guarantee_names_no_leader_of_many(tmp_path: Path) -> None:
-    assert "n3, the leader," in run_with_a_put(tmp_path)
+    assert "n3 is the leader" in run_with_a_put(tmp_path)
     assert "the leader" not in run_with_a_put(tmp_path, groups=2)

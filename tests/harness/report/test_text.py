@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from onethrone.checker.history import Op
 from onethrone.checker.results import ViolationRecord
-from onethrone.checker.vocabulary import ZAB
 from onethrone.harness.report.build import _summary, build
 from onethrone.harness.report.columns import StringTable
+from onethrone.harness.report.events.sources import describe_op
 from onethrone.harness.report.formatting import duration, format_field, timestamp, visible
-from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.outputs.page import render
+from onethrone.harness.timeline.timeline import Timeline
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.support.report_histories import MS, S
 from tests.support.verdicts import verdict_with
@@ -27,8 +27,8 @@ from tests.support.verdicts import verdict_with
 @pytest.mark.parametrize("role", ["LOOKING", "FOLLOWING"])
 def test_what_a_server_did_not_report_is_left_out(role: str) -> None:
     op = Op(0, 0, "n1", "info", "state", {"role": role})
-    assert _summary(op, ZAB) == role
-    assert describe_op(op) == f"n1 is {role}"
+    assert _summary(op, Timeline()) == role
+    assert describe_op(op, Timeline()) == f"n1 is {role}"
 
 
 def test_rates_and_times_are_written_with_their_units() -> None:

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from onethrone.checker.history import Op
 from onethrone.harness import UsageError
+from onethrone.harness.report.events.faults import fault_clause
 from onethrone.harness.report.faults import style
-from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.shrink import passes
 from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters, simulated_fault_types
@@ -107,9 +107,9 @@ def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(fault_type: 
     assert (shrunk.for_s or 0) < 4.0
 
 
-def test_a_narrative_and_the_page_on_faults_name_it(fault_type: str) -> None:
+def test_an_explanation_and_the_page_on_faults_name_it(fault_type: str) -> None:
     op = Op(0, 1, "nemesis", "ok", fault_type, resolve(FAULT, VIEW, seed=1).value("start"))
-    assert "the links between n1 and n2 are without a route" in describe_op(op)
+    assert "n1 is isolated from n2" in fault_clause(*Timeline.of([op]).faults.values())
     assert f"| `{fault_type}` |" in reference.updated(reference.PAGES["faults"].read_text(encoding="utf-8"))
 
 
@@ -168,10 +168,10 @@ def test_a_host_uses_the_first_back_end_that_it_has() -> None:
         ) == ["n2 cannot inject no-route (f1): no ip; no nft"]
 
 
-def test_a_narrative_of_a_fault_type_that_this_program_does_not_know_says_what_it_can() -> None:
+def test_an_explanation_of_a_fault_type_that_this_program_does_not_know_says_what_it_can() -> None:
     value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": []}
     op = Op(0, 1, "nemesis", "ok", "meteor", value)
-    assert "meteor of n1 begins" in describe_op(op)
+    assert "meteor of n1 begins" in fault_clause(*Timeline.of([op]).faults.values())
 
 
 @pytest.mark.long_journey

@@ -141,7 +141,7 @@ def test_a_failure_that_was_not_shrunk_needs_the_faults_that_explain_it_or_else_
     earlier = campaign_with(1, {"rolling-restart": 1, "disk-full": 1}, "epoch-decreased")
     if is_kept:
         shutil.copy(RECORDED / "forgets-term.jsonl.gz", earlier / "runs/h00001/history.jsonl.gz")
-    later = campaign_with(2, {"rolling-restart": 3})
+    later = campaign_with(2, dict.fromkeys(["rolling-restart", "stop", "host-kill", "hold", "duplicate"], 3))
     assert change(later) == expected.replace("no-leader", "epoch-decreased")
 
 

@@ -100,7 +100,7 @@ def test_a_card_tells_of_one_run_and_offers_the_test_that_shows_a_fix_soonest(
     (card,) = campaign_report.failures
     assert card.example.folder == "failures/g1/small/cases/epochs/run"
     assert card.example.impact == ["n1, n2 and n3 went back to an earlier term."]
-    assert card.example.why == "n1 went back to an earlier term after a restart."
+    assert card.example.why.startswith("n1's term decreased from 3 to 0")
     test = "results/nightly/failures/g1/small/cases/epochs/test_epochs.py"
     assert card.steps[0] == (
         "Try the release that has the fix (3 runs)",

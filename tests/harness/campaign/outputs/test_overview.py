@@ -144,7 +144,7 @@ def test_a_card_has_the_timeline_of_its_example_until_that_run_is_deleted(tmp_pa
     (events,), (chart,) = (
         re.findall(part, page, re.DOTALL) for part in ('<ol class="events">.*?</ol>', "<figure.*</figure>")
     )
-    assert texts("<li>.*?</li>", events)[1] == "13.332 s n1, the leader, is stopped. It is restarted at 13.727 s."
+    assert "13.332 s n1 is stopped (fault ends at 13.727 s)." in texts("<li>.*?</li>", events)
     assert chart.count('class="event"') == events.count("<li>")
     assert all(part in chart for part in ("<bdi>n1</bdi>", 'class="leader"', 'class="down"', "<title>rolling restart<"))
     assert len(chart) < 20_000

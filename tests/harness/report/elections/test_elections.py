@@ -197,7 +197,8 @@ def test_time_without_a_healthy_majority_is_told_apart_from_time_with_one(tmp_pa
     assert isinstance(election, Election)
     assert election.with_majority == [(5_000 * MS, 6_000 * MS), (10_000 * MS, 12_000 * MS)]
     assert election.no_majority_ns == 4_000 * MS
-    assert "healthy majority again, 5.0 s after" in str(view.explanation)
+    assert view.longest_outage
+    assert "no healthy majority" in view.longest_outage.message
 
 
 def test_the_shutdown_is_no_loss_and_a_run_without_one_has_no_explanation(tmp_path: Path) -> None:
@@ -206,7 +207,7 @@ def test_the_shutdown_is_no_loss_and_a_run_without_one_has_no_explanation(tmp_pa
     builder.wins("n2", 3, at=20.2)
     builder.stopped("n1", at=20.3)
     view = elections(builder, tmp_path)
-    assert ([row.leader for row in view.changes.rows], view.explanation.lines) == (["n1"], [])
+    assert ([row.leader for row in view.changes.rows], view.longest_outage) == (["n1"], None)
 
 
 def test_a_failed_poll_is_no_election(tmp_path: Path) -> None:
@@ -235,7 +236,8 @@ def test_leaders_without_epochs_fall_too(tmp_path: Path) -> None:
         ("", "n1", None),
         ("n1 was killed (kill f1).", "n2", None),
     ]
-    assert view.explanation.lines[-1].text == "n2 becomes the leader, after 990 ms without a leader."
+    assert view.longest_outage
+    assert "majority" not in view.longest_outage.message
 
 
 def test_a_long_stretch_says_what_each_server_waited_for(tmp_path: Path) -> None:

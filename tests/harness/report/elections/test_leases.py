@@ -11,8 +11,8 @@ from onethrone import api
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
-from onethrone.harness.report.causes.record import RunEvidence
 from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
+from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import Explanation, explain_violation
 from onethrone.harness.report.next_steps import explanation_of
 from onethrone.harness.report.outputs.markdown import run_markdown
@@ -34,10 +34,6 @@ def timeline_of(script: Script, folder: Path) -> Timeline:
 def opening(script: Script, folder: Path) -> Explanation:
     explanation: Explanation = build(script.write(folder), check(folder))["opening"]
     return explanation
-
-
-def raises(script: Script, at_s: float) -> Script:
-    return script.add(at_s, "n2", "complaint", {"signature": "KeyError: N", "line": "KeyError: 7"})
 
 
 def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Script:
@@ -148,10 +144,9 @@ def test_a_fault_after_the_holder_has_exited_is_not_blamed(tmp_path: Path) -> No
     assert (change.cause, change.fault) == ("crashed", None)
 
 
-def test_a_slow_store_explains_no_overlap_and_the_explanation_blames_it(tmp_path: Path) -> None:
+def test_a_slow_store_explains_no_overlap_and_the_explanation_lists_it(tmp_path: Path) -> None:
     explanation = str(opening(taken_over().slow_store("n2", 20, 50, delay_ms=4000), tmp_path))
-    assert "too slow to respond to n2, n2 kept working" in explanation
-    assert re.search(r"20\.000 s  .* 4 s .*This fault ends at 50\.000 s", explanation)
+    assert re.search(r"20\.000 s  .* 4 s .*fault ends at 50\.000 s", explanation)
 
 
 def begins_again() -> Script:
@@ -164,10 +159,11 @@ def test_candidates_that_never_worked_together_are_not_said_to(tmp_path: Path) -
     script = Script().works("n2", 3, 24, 1).isolate("n2", 20, 45).works("n3", 30, 40, 2).works("n2", 46, token=1)
     explanation = opening(script, tmp_path)
     assert check(tmp_path).violations[0].spans == []
-    assert explanation.why.endswith("with its old fencing token 1, although n3 had taken over.")
+    assert "n2 resumes work as leader with fencing token 1" in str(explanation)
+    assert "both" not in explanation.why
 
 
-@pytest.mark.parametrize(("is_shrunk", "faults"), [(False, ["f1"]), (True, ["f1", "f2"])])
+@pytest.mark.parametrize(("is_shrunk", "faults"), [(False, ["f1"]), (True, ["f2", "f1"])])
 def test_a_shrunk_run_names_every_fault(tmp_path: Path, is_shrunk: bool, faults: list[str]) -> None:
     folder = scripts.overlap().pause("n4", 6, 7).write(tmp_path)
     verdict = check(folder)
@@ -178,17 +174,8 @@ def test_a_shrunk_run_names_every_fault(tmp_path: Path, is_shrunk: bool, faults:
 
 
 def test_an_outage_has_the_length_that_the_lanes_show(tmp_path: Path) -> None:
-    assert "no leader for 50.0 s" in opening(scripts.failover_timeout(), tmp_path).why
+    assert "50.0 s" in opening(scripts.failover_timeout(), tmp_path).why
     assert "50.0 s" in check(tmp_path).headline
-
-
-@pytest.mark.parametrize("rival_s", [3.1, 30])
-def test_the_explanation_of_an_overlap_goes_on_through_a_new_leadership(tmp_path: Path, rival_s: float) -> None:
-    script = (
-        Script().works("n2", 3, 40, 1).works("n2", 40.2, 60, 3).works("n2", 80, 81, 4).works("n3", rival_s, token=2)
-    )
-    ending = r"(\d+)\.\d+ s  The logs show the overlap until n2 stops working as leader\. .* only up to (\d+)"
-    assert re.findall(ending, str(opening(script, tmp_path))) == [("60", "59")]
 
 
 def test_a_run_is_told_by_its_folder(tmp_path: Path) -> None:
@@ -196,66 +183,18 @@ def test_a_run_is_told_by_its_folder(tmp_path: Path) -> None:
     assert explanation_of(scripts.valid().write(tmp_path)) == ""
 
 
-def stale_for_good() -> Script:
-    """n2's longest overlap is with n4, but it lost its lease to n3."""
-    script = Script().works("n2", 3).isolate("n2", 10, 25).works("n3", 20, 30).kill("n3", 30.1, 32)
-    return script.isolate("n2", 33, 45).works("n4", 40)
+def test_an_earlier_fault_on_one_of_two_leaders_is_listed(tmp_path: Path) -> None:
+    assert "n3 is isolated from n1" in str(opening(scripts.granted_twice(), tmp_path))
 
 
-@pytest.mark.parametrize(
-    ("script", "words", "faults"),
-    [
-        (stale_for_good(), "when n3 took over. n2 and n4 were both leader", ["f1"]),
-        (scripts.limit(), "woke up and kept working as leader, although n3 had taken over", ["f1"]),
-        (scripts.granted_twice(), "n3 was isolated from the lock service while waiting", ["f1", "f3"]),
-        (
-            Script().works("n2", 3, 20).pause("n1", 20, 40).add(41, "n2", "lead", {}).works("n2", 42).works("n3", 60),
-            "After the pause of n1 (the lock service), n2 kept working",
-            ["f1"],
-        ),
-        (scripts.failover_timeout(), "After n2 was killed, there was no leader", ["f1"]),
-        (scripts.failover_timeout().isolate("n3", 5, 17), "After n2 was killed, there was no leader", ["f1"]),
-        (Script().works("n2", 3, 20).isolate("n2", 20, 90).pause("n1", 5, 12), "n2 was isolated", ["f1", "f2"]),
-        (Script().works("n2", 3, 20).pause("n2", 20, 90), "After n2 was paused, there was no leader", ["f1"]),
-        (scripts.without_store(), "After n2 was isolated from the other candidates", ["f1"]),
-        (Script().works("n2", 3, token=1).works("n3", 3.1, token=2), "as leader 100 ms apart", []),
-        (
-            Script().works("n2", 3, 20, 7).kill("n1", 20, 32).add(21, "n3", "want", {}).works("n3", 36, token=1),
-            "After the kill of n1 (the lock service), n3 worked as leader with fencing token 1, which is lower than",
-            ["f1"],
-        ),
-        (
-            raises(Script().works("n2", 3, 20).isolate("n2", 20.5, 22).works("n3", 70), 20.1),
-            "n2 stopped working as leader but kept running",
-            [],
-        ),
-        (
-            raises(Script().works("n2", 3).isolate("n2", 20, 21, "refuse").works("n3", 30), 20.1),
-            'n2 reports "KeyError: 7"',
-            ["f1"],
-        ),
-        (
-            raises(Script().works("n2", 3).isolate("n3", 5, 17).works("n3", 30), 20),
-            'n2 reports "KeyError: 7"',
-            [],
-        ),
-        (raises(scripts.overlap(), 25), "After n2 was isolated", ["f1"]),
-        (
-            Script().works("n2", 3, 20).kill("n2", 20.1, 25).works("n2", 20.2, 25).works("n2", 25.2).works("n3", 30),
-            "After n2 was killed, a process that it had started kept working",
-            ["f1"],
-        ),
-        (
-            Script(claimed=["lease-expiry"]).works("n2", 3, 33).isolate("n2", 20, 50).works("n3", 34),
-            "2.8 s after its lease had expired",
-            ["f1"],
-        ),
-    ],
-)
-def test_each_explanation_names_its_cause(tmp_path: Path, script: Script, words: str, faults: list[str]) -> None:
-    explanation = opening(script, tmp_path)
-    assert words in str(explanation)
-    assert explanation.faults == faults
+@pytest.mark.parametrize("is_orphaned", [False, True])
+def test_work_that_outlives_its_candidate_is_an_event(tmp_path: Path, is_orphaned: bool) -> None:
+    script = Script().works("n2", 3, 20).kill("n2", 20.1, 70).works("n3", 30)
+    if is_orphaned:
+        script.works("n2", 20.2, 60)
+    text = str(opening(script, tmp_path))
+    assert ("n2 is down, but its work as leader goes on" in text) is is_orphaned
+    assert "n2 works as leader;" in text, "it was the leader when it was killed"
 
 
 def test_a_failover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path) -> None:
@@ -278,7 +217,10 @@ def test_the_page_has_failovers_and_no_elections(tmp_path: Path) -> None:
     text = " ".join(re.sub(r"<[^>]*>", "", markup).split())
     assert re.search(r"f1 n2 was isolated from the lock service\. [\d.]+ s no leader for [\d.]+ s n3, token 2", text)
     assert "no leader for 4.0 s" in text
-    assert not re.findall(r"(?i)\b(?:epoch|term|quorum|vote|client|elections)s?\b", text.replace("previous term", ""))
+    assert not re.findall(
+        r"(?i)\b(?:epoch|term|quorum|vote|client|elections)s?\b",
+        re.sub("(previous|service&#39;s leader of) term", "", text),
+    )
 
 
 def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: Path) -> None:

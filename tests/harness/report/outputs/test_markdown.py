@@ -41,7 +41,7 @@ def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.C
         '"f":"read-all"',
     ]
     assert sorted(parts, key=output.index) == parts
-    assert "\n8. " not in output
+    assert "\n13. " not in output
     assert "logs\n" not in output, "it has none, so no such section"
     assert str(tmp_path) not in output
 

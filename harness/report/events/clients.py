@@ -1,0 +1,113 @@
+"""The source of the events for Onethrone's own clients: the requests that prove a finding, and errors during it.
+
+    26.376 s  n2 acknowledges the write 38. It is missing from the final read on n1, but n3 has it.
+
+No event counts lost writes. That is up to the checker's message.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from onethrone.checker.facts.clients import BUILT_IN
+from onethrone.checker.history import Op
+from onethrone.checker.history.custom import PREFIX, is_custom
+from onethrone.checker.results import ViolationRecord
+from onethrone.harness.report.events.evidence import RunEvidence
+from onethrone.harness.report.events.interface import EventSource, RunEvent
+from onethrone.harness.report.formatting import compact, in_quotes, truncate
+from onethrone.harness.timeline.timeline import Timeline
+from onethrone.nemesis.formatting import join_names
+
+VALUE_MAX = 60
+"""Maximum length of a quoted value."""
+REPEATS_MIN = 3
+"""How often an error must occur to be mentioned."""
+
+
+def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
+    """Yields the first and the last cited write that a cited final read lacks, and the clients' most common error."""
+    proof = evidence.proof(finding)
+    for read in [op for op in proof if (op.f, op.type) == ("read-all", "ok")][-1:]:
+        missing = [op for op in proof if (op.f, op.type) == ("create", "ok") and not _has(read, op)]
+        for write in missing[:1] + missing[1:][-1:]:
+            text = f"{_write_clause(write, evidence.timeline)}. {_whereabouts(evidence, write, read)}"
+            yield RunEvent(
+                write.time, text, "write", (write.server,) if write.server else (), (write.index, read.index)
+            )
+    if not finding.application:
+        failed = [op for op in evidence.failed_requests if op.f in BUILT_IN and op.server in (None, *finding.servers)]
+        yield from most_common_error(failed, finding)
+    if finding.code == "aborted-read":  # Its proof has the read or the failed write, but never both.
+        for op in evidence.failed_requests:
+            if (op.f, op.value) == ("create", finding.numbers.get("first")):
+                yield RunEvent(op.time, _write_clause(op, evidence.timeline), "write", ops=(op.index,))
+
+
+def _has(read: Op, write: Op) -> bool:
+    """Returns True if a final read returned the value of a write."""
+    return any(first <= write.value <= last for first, last in read.value)
+
+
+def _whereabouts(evidence: RunEvidence, write: Op, read: Op) -> str:
+    """Says which final reads lack a write, and which have it. `read` is one that lacks it."""
+    healed = max((phase.time for phase in evidence.timeline.phases if phase.phase == "everyone"), default=0)
+    answers = evidence.last_answers.values()
+    reads = {str(op.server): op for op in answers if op.f == "read-all" and op.time >= max(healed, write.time)}
+    reads[str(read.server)] = read
+    holders = sorted(host for host, op in reads.items() if _has(op, write))
+    text = f"It is missing from the final read on {join_names(sorted(reads.keys() - holders))}"
+    return f"{text}, but {join_names(holders)} {'has' if len(holders) == 1 else 'have'} it" if holders else text
+
+
+def most_common_error(failed: Sequence[Op], finding: ViolationRecord) -> Iterator[RunEvent]:
+    """Yields an event for the most common error among the `failed` requests during a finding, if it recurs."""
+    if finding.since is None or finding.until is None:
+        return
+    during = [op for op in failed if op.error and finding.since <= op.time <= finding.until]
+    for error, count in Counter(op.error for op in during).most_common(1):
+        if count >= REPEATS_MIN:
+            same = [op for op in during if op.error == error]
+            text = f"requests to {join_names(sorted(set(map(_receiver, same))))} keep failing with"
+            yield RunEvent(same[0].time, f"{text} {in_quotes(str(error))}", "error", ops=(same[0].index,))
+
+
+def _receiver(op: Op) -> str:
+    """Returns the server that a request went to, or else its proxy or application."""
+    return op.server or op.via or "the cluster"
+
+
+def describe_request(op: Op, name: str, verb: str = "answers") -> str:
+    """Describes one step of the request `name`, such as "the write 7". `verb` is what its receiver does on success."""
+    receiver, error = _receiver(op), f" ({in_quotes(op.error)})" if op.error else ""
+    return {
+        "invoke": f"a client sends {name} to {receiver}",
+        "ok": f"{receiver} {verb} {name}",
+        "fail": f"the client reports that {name} to {receiver} definitely failed{error}",
+        "info": f"{name} to {receiver} has an unknown outcome{error}",
+    }[op.type]
+
+
+def describe_other_request(op: Op) -> str:
+    """Describes a request that no source knows, such as one of the user's own workload."""
+    name = f"your {op.f.removeprefix(PREFIX)}" if is_custom(op) else f"the {op.f} request"
+    value = "" if op.value is None else f" ({truncate(compact(op.value), VALUE_MAX)})"
+    return describe_request(op, name + value)
+
+
+def _write_clause(op: Op, timeline: Timeline) -> str:
+    """Describes one step of a write."""
+    return describe_request(op, f"the write {op.value}", "acknowledges")
+
+
+SOURCE = EventSource(
+    about=about,
+    clauses={
+        "create": _write_clause,
+        "read": lambda op, timeline: describe_request(op, "a read"),
+        "read-all": lambda op, timeline: describe_request(op, "a read of all values"),
+        "append": lambda op, timeline: describe_request(op, f"an append to list {op.value[0]}", "acknowledges"),
+        "read-list": lambda op, timeline: describe_request(op, f"a read of list {op.value[0]}"),
+    },
+)

@@ -1,0 +1,66 @@
+"""The interface through which a feature contributes to "What happened".
+
+A source restates ops as events. It never decides which events matter to a finding, and never names a cause:
+
+    def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
+        for op in evidence.named("snapshot"):
+            yield event_of(op, "installs a snapshot", "snapshot")
+
+    SOURCE = EventSource(events)
+
+Every source is asked about every run. In a run without its feature, it finds no ops and yields nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from onethrone.checker.history import Op
+from onethrone.checker.results import ViolationRecord
+from onethrone.harness.report.events.evidence import RunEvidence
+from onethrone.harness.timeline.timeline import Timeline
+
+
+class RunEvent(NamedTuple):
+    """Something that the history shows. Times are in nanoseconds since the run began."""
+
+    time: int
+    text: str
+    """A clause in the present tense. Empty if the event only sets `role`, because another event already tells it."""
+    noun: str
+    """What a summary counts the event as, such as "role change". Its plural adds an "s"."""
+    hosts: tuple[str, ...] = ()
+    ops: tuple[int, ...] = ()
+    """The indexes of the ops that the event stands for."""
+    is_predicate: bool = False
+    """Whether `text` starts with a verb, as in "follows n2", and has `hosts` as its subject."""
+    is_major: bool = False
+    """Whether the event is among the last to be summarized when space runs out."""
+    fault: str | None = None
+    """The ID of the fault that begins with this event."""
+    until: int | None = None
+    """For an event that stays in force, such as a fault, when it ended."""
+    role: str = ""
+    """The role of `hosts` from now on, as a predicate such as "is down". Empty if their role does not change."""
+
+
+@dataclass(frozen=True)
+class EventSource:
+    """What one feature contributes to explanations.
+
+    Attributes:
+        events: Yields the feature's events in the whole run, in any order. The timeline is that of one group.
+        about: Yields the events that only make sense for one finding. Each of them gets a line of its own.
+        clauses: By the `f` of an op, a function that describes such an op if a finding cites it as proof.
+    """
+
+    events: Callable[[RunEvidence, Timeline], Iterable[RunEvent]] = lambda evidence, timeline: ()
+    about: Callable[[RunEvidence, ViolationRecord], Iterable[RunEvent]] = lambda evidence, finding: ()
+    clauses: Mapping[str, Callable[[Op, Timeline], str]] = field(default_factory=dict)
+
+
+def event_of(op: Op, predicate: str, noun: str, is_major: bool = False) -> RunEvent:
+    """Returns the event that the host which reported `op` does what `predicate` says."""
+    return RunEvent(op.time, predicate, noun, (str(op.process),), (op.index,), is_predicate=True, is_major=is_major)

@@ -1,0 +1,226 @@
+"""An explanation lists every fault and every change of role, with the proof, and guesses nothing."""
+
+from __future__ import annotations
+
+import random
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
+from onethrone.harness.report.build import build
+from onethrone.harness.report.events.evidence import RunEvidence
+from onethrone.harness.report.events.grouping import LINES_MAX
+from onethrone.harness.report.events.window import outage_record
+from onethrone.harness.report.explanation import Explanation, explain_violation, explanation_of
+from onethrone.harness.report.faults import describe_isolation
+from onethrone.harness.report.formatting import in_quotes
+from onethrone.harness.report.outputs.markdown import run_markdown
+from onethrone.harness.timeline.timeline import InjectedFault
+from tests.checker.history_builder import HistoryBuilder, good, partition
+from tests.support.paths import RECORDED
+from tests.support.simulations import simulate
+
+S = 10**9
+
+
+def told(path: Path, guarantee: str | None = None) -> Explanation:
+    explanation = explanation_of(read(path), check(path), guarantee)
+    assert explanation is not None
+    return explanation
+
+
+def between(history: HistoryBuilder, since_s: float, until_s: float) -> Explanation:
+    return explain_violation(RunEvidence.of(history.ops, []), outage_record("", int(since_s * S), int(until_s * S)))
+
+
+def led(servers: int = 3) -> HistoryBuilder:
+    history = HistoryBuilder(servers)
+    history.elect(history.hosts[-1], epoch=1, at=0.5)
+    return history
+
+
+# ---- nothing is omitted ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_an_outage_after_all_servers_were_killed_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("kill.toml").write_text('[[fault]]\ntype = "kill"\ntargets = "all"\nfor = "4s"\n')
+    simulate("--seed", 1, "--schedule", "kill.toml")
+    run = Path("results/latest").resolve()
+    markdown = run_markdown(run, check(run))
+    assert re.search(r"All \w+ servers are killed", markdown)
+    assert "there was no healthy majority to elect a leader" in markdown
+
+
+def test_the_longest_outage_has_the_faults_of_servers_that_neither_lost_nor_won(tmp_path: Path) -> None:
+    """The report of `make run` once told this as "n5 is killed, n4 is down, n4 becomes the leader"."""
+    history = led(5)
+    history.fault("f1", "kill", [{"down": history.hosts}], begin=5, end=7, hosts=history.hosts)
+    for host in history.hosts:
+        history.started(host, at=7.1)
+    history.fault("f2", "kill", [{"down": ["n1", "n2"]}], begin=7.5, end=10, hosts=["n1", "n2"])
+    history.fault("f3", "power-cut", [{"down": ["n3"]}], begin=7.6, end=10, hosts=["n3"])
+    for host in ("n1", "n2", "n3"):
+        history.started(host, at=10.1)
+    history.elect("n4", epoch=2, at=10.5)
+    history.end(at=12)
+    text = str(build(tmp_path, history.check(tmp_path))["opening"])
+    assert re.search(
+        "(?s)5.5 s.*All five servers are killed.*n1 and n2 are killed.*n3 loses power.*n4 becomes the leader", text
+    )
+
+
+ROLE_PATTERNS = {
+    "LEADING": "becomes the leader",
+    "FOLLOWING": "follow",
+    "LOOKING": "no leader|no longer the leader",
+    "down": "killed|down|exit|died",
+    "starting": "start",
+}
+
+
+def random_run(rng: random.Random) -> tuple[HistoryBuilder, dict[str, tuple[float, float]], dict[str, list[str]]]:
+    """Returns a history, the period of each fault, and each server's roles from 10 s on."""
+    history, faults, at = led(), {}, 10.0
+    for number in range(rng.randrange(12)):
+        begin = rng.uniform(1, 40)
+        faults[f"p{number}"] = begin, begin + rng.uniform(0.1, 10)
+        history.fault(f"p{number}", "partition", partition("n1", "n2 n3"), *faults[f"p{number}"])
+    roles = {"n1": ["FOLLOWING"], "n2": ["FOLLOWING"], "n3": ["LEADING"]}
+    for number in range(2, rng.randrange(3, 80)):
+        host, at = rng.choice(history.hosts), at + rng.choice([0.05, 0.1, 0.7])
+        role = rng.choice([role for role in ROLE_PATTERNS if role != roles[host][-1]])
+        roles[host].append(role)
+        if role == "down" and rng.random() < 0.5:
+            history.fault(f"k{number}", "kill", [{"down": [host]}], begin=at, end=at + 0.03, hosts=[host])
+            faults[f"k{number}"] = at, at
+        elif role == "down":
+            history.stopped(host, at=at)
+        elif role == "starting":
+            history.add(host, "info", "started", {}, at=at)
+        else:
+            state = {"role": role, "epoch": number, "leader": 1, "established": role == "LEADING"}
+            history.add(host, "info", "state", state, at=at)
+    return history, faults, roles
+
+
+@pytest.mark.parametrize("seed", range(25))
+def test_no_fault_and_no_change_of_role_is_omitted(seed: int) -> None:
+    history, faults, roles = random_run(random.Random(seed))
+    explanation = between(history, 10, 70)
+    lines = explanation.in_full().lines
+    assert len(explanation.lines) <= LINES_MAX
+    assert [line.time for line in lines] == sorted(line.time for line in lines)
+    assert {name for name, (_, end) in faults.items() if end >= 10} <= {line.fault for line in lines}
+    for host, expected in roles.items():
+        subject = rf"All three|(n\d(, | and ))*{host}\b(?! is isolated)"
+        own = [line.text for line in lines if re.match(subject, line.text)]
+        listed = [next(role for role, pattern in ROLE_PATTERNS.items() if re.search(pattern, text)) for text in own]
+        assert listed == expected[1:]
+    for line in explanation.lines:
+        if line.is_count:
+            counted = sum(map(int, re.findall(r"(\d+) \w+ faults? ", line.text)))
+            assert counted == len([part for part in line.parts if part.fault])
+        else:
+            assert all(part.text in line.text for part in line.parts)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", sorted(RECORDED.iterdir()), ids=lambda path: path.name)
+def test_each_real_finding_lists_the_faults_that_the_checker_saw(path: Path) -> None:
+    findings = check(path).findings
+    evidence = RunEvidence.of(read(path), findings)
+    for finding in findings:
+        explanation = explain_violation(evidence, finding).in_full()
+        active = {fault["fault"] for fault in finding.faults if fault["surely"]}
+        assert active <= {line.fault for line in explanation.lines}
+        assert "None" not in str(explanation)
+
+
+# ---- the window ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("end_s", "faults"), [(4, ["f2"]), (5.5, ["f1", "f2"])])
+def test_the_window_goes_back_through_overlapping_faults(end_s: float, faults: list[str]) -> None:
+    history = led()
+    history.fault("f1", "pause", [{"paused": ["n1"]}], begin=2, end=end_s, hosts=["n1"])
+    history.fault("f2", "pause", [{"paused": ["n2"]}], begin=5, end=6, hosts=["n2"])
+    history.fault("f3", "pause", [{"paused": ["n2"]}], begin=12, end=13, hosts=["n2"])
+    assert between(history, 8, 10).faults == faults
+
+
+def test_a_server_that_cannot_start_comes_with_the_fault_after_which_it_never_served(tmp_path: Path) -> None:
+    history = led()
+    history.fault("f1", "kill", [{"down": ["n1"]}], begin=3, end=4, hosts=["n1"])
+    history.fault("f2", "partition", partition("n1", "n2 n3"), begin=6, end=9)
+    history.phase("everyone", at=9.5)
+    for at in range(5, 25):
+        history.add("n1", "info", "started", {}, at=at)
+        history.add("n1", "info", "stopped", {"how": "exit", "code": 1, "last_lines": ["bad journal"]}, at=at + 0.1)
+    history.end(at=30)
+    explanation = told(history.write(tmp_path / "history.jsonl"), "no-crash")
+    assert explanation.faults == ["f1", "f2"]
+    assert '"bad journal"' in explanation.lines[-1].text
+    assert "cause unknown" in explanation.context
+
+
+# ---- each sentence is true -------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("on_n2", "where"), [([[1, 1]], "on n1 and n3, but n2 has it."), ([], "on n1, n2 and n3.")])
+def test_a_lost_write_says_which_servers_have_it(on_n2: list[list[int]], where: str, tmp_path: Path) -> None:
+    history = led()
+    history.create(1, at=1)
+    history.phase("everyone", at=5)
+    for host in history.hosts:
+        history.read_all(host, on_n2 if host == "n2" else [], at=6)
+    explanation = told(history.write(tmp_path / "history.jsonl"), "durability")
+    assert f"n1 acknowledges the write 1. It is missing from the final read {where}" in str(explanation)
+    assert explanation.context.startswith("No fault was active.")
+
+
+@pytest.mark.parametrize("epoch", [0, 1])
+def test_an_epoch_that_a_restart_lowered_is_an_event(epoch: int) -> None:
+    history = led()
+    history.stopped("n1", at=2)
+    history.epochs["n1"] = epoch, epoch
+    history.state("n1", at=3)
+    assert ("after a restart, down from epoch 1" in str(between(history, 1, 4))) is (epoch == 0)
+
+
+@pytest.mark.parametrize(("exits_at", "is_listed"), [(2.1, False), (5, True)])
+def test_only_a_slow_shutdown_has_a_line_for_its_exit(exits_at: float, is_listed: bool) -> None:
+    history = led()
+    stop = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"down": ["n1"]}]}
+    history.add("nemesis", "invoke", "stop", stop, at=2)
+    history.add("nemesis", "ok", "stop", stop | {"evidence": {"n1": {}}}, at=exits_at)
+    text = str(between(history, 2, 6))
+    assert ("n1 is asked to shut down" in text, "n1 goes down" in text) == (is_listed, is_listed)
+
+
+def test_a_passing_run_has_no_finding_to_explain(tmp_path: Path) -> None:
+    assert explanation_of(list[Op](), good().check(tmp_path)) is None
+
+
+def test_a_one_way_partition_isolates_nobody() -> None:
+    assert not describe_isolation(InjectedFault("f1", "partition", 0, links={"n1": ["n2", "n3"]}))
+
+
+def test_a_long_quote_ends_between_words() -> None:
+    assert in_quotes("word\n" * 30, 72) == f'"{"word " * 14}..."'
+
+
+@pytest.mark.parametrize(("error", "is_unclear"), [("timed out", True), ("not the leader", False)])
+def test_a_client_that_takes_a_timeout_for_a_refusal_is_quoted(error: str, is_unclear: bool, tmp_path: Path) -> None:
+    history = led()
+    history.add(7, "invoke", "create", 1, at=1, server="n2")
+    history.add(7, "fail", "create", 1, at=1.7, server="n2", error=error)
+    history.read_all("n1", [[1, 1]], at=3)
+    verdict = history.check(tmp_path)
+    assert f'definitely failed ("{error}")' in str(told(tmp_path))
+    assert verdict.impact[0].text.startswith("The client may be at fault") is is_unclear
+    assert ("must be `info`" in verdict.findings[0].advice) is is_unclear
