@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from onethrone.checker import catalog, marked_leaders, pod_restarts, run_stats
 from onethrone.checker.facts import clients, members, services, uncertainties, voter_counts
 from onethrone.checker.facts.candidates import lease_of
-from onethrone.checker.facts.fact import IMPAIRING
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
@@ -90,12 +89,10 @@ def _early_stop_reason(stop: EarlyStop) -> Reason:
 
 
 def _server_reasons(table: Table) -> Iterator[Reason]:
-    """Yields a reason if no leader was ever elected, all hosts were always short of CPU, or recovery failed."""
+    """Yields a reason if no leader was ever elected, or recovery failed."""
     groups = table.groups.values()
     if not any(op.value.established for group in groups for op in group.ops("state")):
         yield NO_LEADER_EVER
-    if any(map(_was_always_starved, groups)):
-        yield Reason("starved", "every host was short of CPU time for as long as its server was running")
     if table.run.must_recover and "convergence" in table.run.unchecked:
         for since in [since for since, _, phase in table.phases if phase == "everyone"][-1:]:
             if any(run_stats.with_leader(group).first_from(since) == FOREVER for group in groups):
@@ -128,14 +125,6 @@ def _sure_length_ns(table: Table, fault: RecordedFault) -> int:
     """Returns how long a fault was certainly active, from its confirmed start to its stop request, or 0."""
     until = next((op.time for op in fault.ops if op.value.step == "stop"), table.last_time)
     return until - fault.started.time if fault.started else 0
-
-
-def _was_always_starved(table: Table) -> bool:
-    """Returns True if every voter may have been short of CPU time whenever it was otherwise healthy."""
-    return all(
-        table.when("starved", of=host).may and not table.when("starved", *IMPAIRING, of=host).may.gaps(0, FOREVER)
-        for host in table.run.voters
-    )
 
 
 def _fault_reasons(table: Table) -> Iterator[Reason]:

@@ -10,7 +10,7 @@ answer. Such a list proves that the append is lost in two cases:
     was part of a converged cluster without any fault for a whole catch-up deadline.
 
 If no server's last list has the value and neither case applies, the loss is *suspected*, provided that the list is the
-append's own answer or follows the server's final `read-all`.
+append's own answer or follows the server's final `read-all`, or that only a CPU shortage rules out case 2.
 
     n1   append 7 -> [5 7]    write 40    read-all -> 1..40    read -> [5 7]
     n2                        read -> [5]                                          stale, which may be allowed
@@ -24,7 +24,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from onethrone.checker import recovery
-from onethrone.checker.facts import values
+from onethrone.checker.facts import cpu, values
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table, derived
@@ -55,10 +55,11 @@ def missing_appends(table: Table, calls: list[ListCall]) -> Iterator[MissingAppe
         for append in _lacked_by(last_list, answered):
             is_nowhere = append.value not in surviving
             has_caught_up = is_final(table, last_list) and append.until < _caught_up_to(table, host)
-            had_time = _longest_ns(undisturbed(table, host), append.until, last_list.since) >= catch_up_ns
-            if has_caught_up or (is_nowhere and had_time):
+            calm = undisturbed(table, host).within(append.until, last_list.since)
+            had_time = any(until - since >= catch_up_ns for since, until in calm)
+            if has_caught_up or (is_nowhere and had_time and _longest_with_cpu_ns(table, calm) >= catch_up_ns):
                 lost.append(append)
-            elif is_nowhere and (append is last_list or is_final(table, last_list)):
+            elif is_nowhere and (had_time or append is last_list or is_final(table, last_list)):
                 suspected.append(append)
         if lost or suspected:
             yield MissingAppends(last_list, lost or suspected, is_proven=bool(lost))
@@ -72,17 +73,24 @@ def _lacked_by(last_list: ListCall, answered: list[ListCall]) -> Iterator[ListCa
             yield call
 
 
-def _longest_ns(times: Intervals, since: int, until: int) -> int:
-    """Returns the length of the longest uninterrupted part of `times` between `since` and `until`."""
-    return max((end - start for start, end in times.within(since, until)), default=0)
+def _longest_with_cpu_ns(table: Table, times: Intervals) -> int:
+    """Returns the length of the longest part of `times` without a stall, minus the time lost for lack of CPU."""
+    shortage = _cpu_shortage(table)
+    return max(((Intervals([span]) - shortage.lost).length_ns for span in times - shortage.stalls), default=0)
+
+
+@derived
+def _cpu_shortage(table: Table) -> cpu.Shortage:
+    """Returns the CPU shortage of all servers in the whole run."""
+    return cpu.shortage(table, frozenset(table.run.ensemble), 0, FOREVER)
 
 
 @derived
 def undisturbed(table: Table, host: str) -> Intervals:
-    """Returns when a server had to serve up-to-date data, and no host was short of CPU time."""
+    """Returns when a server had to serve up-to-date data."""
     if host in table.run.delays_s:  # it may be far behind on purpose
         return NEVER
-    return recovery.serving(table.written, host) - table.written.when("starved").may
+    return recovery.serving(table.written, host)
 
 
 def is_final(table: Table, call: ListCall) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from onethrone.checker.facts import kubelet
+from onethrone.checker.facts import cpu, kubelet
 from onethrone.checker.facts.fact import EFFECTS, Fact
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.kubelet import ContainerRun
@@ -40,9 +40,14 @@ def _impairment(table: Table, kill: Op) -> str | None:
         return "paused"
     if kubelet.held(table, host, "may").touches(kill.earliest, kill.latest):
         return "being stopped"
-    if 2 * table.when("starved", "cpu", of=host).recorded.within(since, kill.time).length_ns > kill.time - since:
+    if 2 * table.when("cpu", of=host).recorded.within(since, kill.time).length_ns > kill.time - since:
         return "short of CPU time"
     return None
+
+
+def _cpu_stall(table: Table, kill: Op) -> Reason | None:
+    """Returns a reason if a busy machine may have kept a server from answering the probe that killed it."""
+    return cpu.shortage(table, frozenset([kill.value.host]), kubelet.last_probed_at(kill), kill.latest).stall_reason
 
 
 def _is_fencing(table: Table, kill: Op) -> bool:
@@ -91,7 +96,7 @@ def check_probes(table: Table, findings: Findings) -> None:
         ]
         finding = findings.new(PROBE_KILL, message, [*failures[-1:], op.index], [host], op.time)
         finding.advice = _advice(table, probe)
-        findings.append(finding, ["presence"])
+        findings.append(finding, ["presence"], _cpu_stall(table, op))
 
 
 def _advice(table: Table, probe: KubeletProbe) -> str:
@@ -121,7 +126,7 @@ def check_probe_loops(table: Table, findings: Findings, kind: ViolationType) -> 
         message = f"the {probe.describe()} kept killing {host} after it was started, even with all faults healed"
         finding = findings.new(kind, message, [kills[-1].index], [host], kills[-1].time, killed_by_probe=1)
         finding.advice = "Give the server enough time with a startup probe, and let it start before its peers are up"
-        findings.append(finding, ["presence", "absence"])
+        findings.append(finding, ["presence", "absence"], _cpu_stall(table, kills[0]) or _cpu_stall(table, kills[1]))
 
 
 def reasons(table: Table) -> Iterator[Reason]:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from onethrone.checker.facts import writes
+from onethrone.checker.facts import cpu, writes
 from onethrone.checker.facts.conditions import certain_majority, converged, expected_majority, leaders
 from onethrone.checker.facts.intervals import ALWAYS, Intervals, Span, union
 from onethrone.checker.facts.table import Table, derived
@@ -66,9 +66,10 @@ def time_breakdown(table: Table) -> dict[str, Intervals]:
     """Returns the times that the group spent in each state, such as "led", "waiting" or "faulted"."""
     majorities = certain_majority(table)
     starved = union(
-        table.when("starved", of=majority.hosts).recorded.within(since, until)
+        Intervals([(delay.earliest, delay.latest)]).within(since, until)
         for since, until, majority in majorities
-        if majority and table.when("starved").may
+        if majority
+        for delay in cpu.delays(table, majority.hosts, since, until)
     )
     conditions_by_priority = {
         "led": converged(table, "recorded", "recorded") | (with_leader(table) - undisturbed_majority(table)),

@@ -11,7 +11,7 @@ import msgspec
 from onethrone.checker import catalog, dns_outages, downtime_text, failovers, tcp_backoff
 from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.facts import starvation
+from onethrone.checker.facts import cpu
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.impact import ImpactSentence, describe_causes, impact_of, worst_first
@@ -437,7 +437,7 @@ def _summarize_failed(results: Sequence[Result], words: Vocabulary) -> Summary:
 
 def notes(table: Table, unknown_f: Mapping[str, int]) -> list[str]:
     """Returns notes on anything unusual that is not a violation. `unknown_f` counts the unparsed ops by their `f`."""
-    sentences = [*table.run.assumptions, *starvation.notes(table), *tcp_backoff.notes(table.faults)]
+    sentences = [*table.run.assumptions, *cpu.notes(table), *tcp_backoff.notes(table.faults)]
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:
             sentences.append(f"ignored {plural(count, 'op')} with the unknown f {f!r}")

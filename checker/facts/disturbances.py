@@ -3,7 +3,7 @@
 There are two kinds of disturbance:
 
     trouble   can cost a leader its role at any moment: a gray failure, a request to step down, a burst of writes, a
-              membership change, a damaged or removed server, or a host that stalled
+              membership change, or a damaged or removed server
     absence   a member is down, paused or booting, or a link drops all packets. The others notice that once, and can
               then settle without the member
 
@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from onethrone.checker.facts import dns, starvation
+from onethrone.checker.facts import dns
 from onethrone.checker.facts.fact import SLOWING
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, union
@@ -30,15 +30,13 @@ from onethrone.checker.facts.table import Table, derived
 LASTING: Final = (*SLOWING, "data", "degraded", "names", "unknown", "failing")
 """The fault effects that are trouble for as long as they hold."""
 OFFLINE: Final = ("down", "paused", "stopping")
-STALL_SHARE: Final = 1 / 2
-"""A host that loses this share of the failure detection time may trip a failure detector."""
 
 
 @derived
 def trouble(table: Table) -> Intervals:
     """Returns the times of disturbances that can cost this group's leader its role at any moment, even repeatedly.
 
-    Examples are gray failures, requests to step down, membership changes and stalled hosts. A member that is simply
+    Examples are gray failures, requests to step down and membership changes. A member that is simply
     down or partitioned is covered by `absences` instead.
     """
     lingering = (extent.may - table.when("stopped", of=fact.host).sure for fact, extent in table.rows("removed"))
@@ -48,13 +46,11 @@ def trouble(table: Table) -> Intervals:
 
 @derived
 def _trouble_of_run(table: Table) -> Intervals:
-    """Returns the times of disturbances that can depose any group's leader, such as stalls, DNS faults and load."""
-    stall_ns = STALL_SHARE * table.run.detection_ns
-    stalls = [(period.earliest, period.latest) for period in starvation.periods(table) if period.delay_ns >= stall_ns]
+    """Returns the times of disturbances that can depose any group's leader, such as DNS faults and load."""
     lookups = [(period.since, period.over) for period in dns.fault_times(table)]
     events = [(op.earliest, op.latest + 1) for op in table.ops("reconfigure", "child-exited")]
     others = [span for fault in table.faults for span in _without_large_effects(fault)]
-    return table.when(*LASTING, "service-down").may | Intervals([*stalls, *lookups, *events, *others, *_loads(table)])
+    return table.when(*LASTING, "service-down").may | Intervals([*lookups, *events, *others, *_loads(table)])
 
 
 def _without_large_effects(fault: RecordedFault) -> list[Span]:

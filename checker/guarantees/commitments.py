@@ -142,7 +142,7 @@ def raise_to(held: list[Commitment], floor: Commitment | None) -> None:
 def _had_time(table: Table, op: Op) -> bool:
     """Returns True if a server stayed healthy for long enough after this report to sync it to disk."""
     until = op.latest + max(SYNC_NS, table.run.detection_ns)
-    return not table.when(*IMPAIRING, "starved", of=str(op.process)).may.overlapping(op.latest, until)
+    return not table.when(*IMPAIRING, of=str(op.process)).may.overlapping(op.latest, until)
 
 
 # ---- witnesses -------------------------------------------------------------------------------------------------------

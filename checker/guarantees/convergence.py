@@ -327,7 +327,7 @@ def _slow_boots(table: Table) -> Iterator[Reason]:
 
 def has_recovered(table: Table, phase: str) -> bool:
     """Returns True if a majority agreed on a leader in this recovery phase, after the last fault that started in it."""
-    return any(not starved for starved in _recoveries(table, phase)) or _is_spared(table, phase)
+    return _converged_in(table, phase) or _is_spared(table, phase)
 
 
 def was_skipped(table: Table, phase: str) -> bool:
@@ -350,12 +350,8 @@ def _is_spared(table: Table, phase: str) -> bool:
     return any(not one or (one.gray and time in converged(table, "may", "may")) for one, time in majorities)
 
 
-def _recoveries(table: Table, phase: str) -> Iterator[list[str]]:
-    """Yields a list for each time that a healthy majority had converged in this recovery phase, after its last fault.
-
-    The list has the members that were short of CPU time throughout, and whose reports therefore prove nothing. So an
-    empty list means a proven recovery.
-    """
+def _converged_in(table: Table, phase: str) -> bool:
+    """Returns True if a healthy majority had converged at some time in this recovery phase, after its last fault."""
     for since, until in _after_last_fault(table, phase):
         for start, end, majority in certain_majority(table).within(since, until):
             if majority is None or majority.gray:
@@ -368,9 +364,9 @@ def _recoveries(table: Table, phase: str) -> Iterator[list[str]]:
                 seen -= table.when(*EFFECTS, "changing").may
                 for host in conditions(table, "sure").at(end - 1).voters - majority.hosts:
                     seen &= _gave_up(table, host)
-            for _, last in seen:
-                members = sorted(majority.hosts) if phase == "everyone" else []
-                yield [host for host in members if not table.when("starved", of=host).recorded.gaps(since, last)]
+            if seen:
+                return True
+    return False
 
 
 def _after_last_fault(table: Table, phase: str) -> Iterator[Span]:
@@ -387,10 +383,6 @@ def _missing_recoveries(table: Table) -> Iterator[Reason]:
     """Yields inconclusive reasons for each recovery phase in which the cluster was not seen to recover."""
     for phase, message in RECOVERY_PHASES.items():
         if not (has_recovered(table, phase) or was_skipped(table, phase)):
-            for hosts in list(_recoveries(table, phase))[-1:]:
-                yield Reason(
-                    "starved", f"{', '.join(hosts)} ran short of CPU time throughout full recovery", tuple(hosts)
-                )
             yield Reason("no-recovery", message)
     if not has_recovered(table, "everyone"):
         for host, times in head_starts(table).items():

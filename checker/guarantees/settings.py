@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from onethrone.checker import failover_cost
-from onethrone.checker.facts import clients, cpu_waits, replicas, values, writes
+from onethrone.checker.facts import clients, cpu, cpu_waits, replicas, values, writes
 from onethrone.checker.facts.conditions import PrimaryConditions, conditions
 from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Proof
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, sweep, union
@@ -45,8 +45,6 @@ WHY_UNTESTABLE: Final = {
 }
 """Why some well-known settings are never tested."""
 STARVED: Final = Reason("starved", "a host was short of CPU time just then")
-STANDSTILL_SHARE: Final = 0.99
-"""The share of its time that a server must spend waiting for a CPU before it may miss even a trivial request."""
 
 
 class Trial(NamedTuple):
@@ -181,22 +179,6 @@ def _link_faults(table: Table, hosts: frozenset[str], peers: frozenset[str]) -> 
     )
 
 
-def _standstill(table: Table, hosts: frozenset[str], since: int, until: int) -> Reason | None:
-    """Returns `STARVED` if these hosts may have stalled for lack of CPU between `since` and `until`, or else None.
-
-    A stall means almost no CPU time for a whole failure detection time. Answering a peer or running a timer takes only
-    milliseconds, so a server that is merely slow still does it in time.
-    """
-    if table.when("starved", of=hosts).may.touches(since, until):
-        return STARVED
-    length_ns = max(table.run.detection_ns, 10**9)
-    for start in range(since, until, length_ns // 2):
-        lost_ns = cpu_waits.delay(table, hosts, Intervals([(start, start + length_ns)])).lost_ns
-        if lost_ns >= STANDSTILL_SHARE * length_ns:
-            return STARVED
-    return None
-
-
 # ---- failsafe_mode ---------------------------------------------------------------------------------------------------
 
 
@@ -259,7 +241,8 @@ def _report_demotion(table: Table, findings: SettingFindings, primary: str, sinc
     reports = [table.report_at(successor, ended_at)]
     ops = [table.ops_around(since, since)[0], *(report.index for report in reports if report)]
     # Only the last round of requests to the members decides, and each request has one detection time.
-    uncertainty = _standstill(table, _members(table), max(since, ended_at - 3 * table.run.detection_ns), ended_at)
+    last_round_at = max(since, ended_at - 3 * table.run.detection_ns)
+    uncertainty = cpu.shortage(table, _members(table), last_round_at, ended_at).stall_reason
     servers = list(dict.fromkeys([primary, successor]))
     findings.add(FAILSAFE_DEMOTION, message, ops, servers, ended_at, rests_on=("wait",), uncertainty=uncertainty)
 
@@ -329,7 +312,9 @@ def _check_required_replicas(table: Table, settings: Replication, findings: Sett
                     f"the last one {_duration(oks[-1].time - since)} after it lost contact"
                 )
                 ops = [table.ops_around(since, since)[0], oks[0].index, oks[-1].index]
-                stall = _standstill(table, frozenset([primary]), since, oks[-1].time) if grace_ns else None
+                stall = (
+                    cpu.shortage(table, frozenset([primary]), since, oks[-1].time).stall_reason if grace_ns else None
+                )
                 findings.add(
                     UNREPLICATED_WRITE,
                     message,

@@ -19,7 +19,7 @@ from collections import Counter
 from operator import attrgetter
 from typing import Final
 
-from onethrone.checker.facts import cpu_waits, lost_leaders, undone_failovers
+from onethrone.checker.facts import cpu, lost_leaders, undone_failovers
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.lost_leaders import LostLeader, Unprovoked
 from onethrone.checker.facts.table import Table, derived
@@ -33,7 +33,6 @@ from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.wording import Phrases
 
 QUOTE_CHARS: Final = 200
-BUSY_MACHINE: Final = Reason("starved", "the hosts were short of CPU time")
 
 
 def check(table: Table) -> Result:
@@ -42,8 +41,8 @@ def check(table: Table) -> Result:
     if run.simulated or not run.standing_leader:
         return Result(GUARANTEE.name, True, checked=False)
     findings = Findings(table, GUARANTEE.name, rests_on_timing=True)
-    for unprovoked in lost_leaders.unprovoked(table):
-        _report_loss(table, findings, unprovoked)
+    for unprovoked, stall in _with_stalls(table, lost_leaders.unprovoked(table)):
+        _report_loss(table, findings, unprovoked, stall)
     # Counted here, because the result lists only the first findings.
     stats = {"unprovoked": sum(1 for finding in findings.proven if finding.code == UNPROVOKED_FAILOVER.code)}
     for attempts in rejected_writes.find(table):
@@ -51,16 +50,29 @@ def check(table: Table) -> Result:
     return findings.result(stats)
 
 
-def _lost_to_cpu_ns(table: Table, times: Intervals) -> int:
-    """Returns how much of these times the servers may have lost because the machine was busy."""
-    starved_ns = (table.when("starved").sure & times).length_ns
-    return max(starved_ns, cpu_waits.delay(table, frozenset(table.run.ensemble), times).lost_ns)
+def _cpu_shortage(table: Table, since: int, until: int) -> cpu.Shortage:
+    """Returns the CPU shortage of the whole cluster between two times."""
+    return cpu.shortage(table, cpu.with_dependencies(table, frozenset(table.run.ensemble)), since, until)
 
 
 # ---- unprovoked failovers --------------------------------------------------------------------------------------------
 
 
-def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked) -> None:
+def _with_stalls(table: Table, losses: list[Unprovoked]) -> list[tuple[Unprovoked, Reason | None]]:
+    """Pairs each loss with the CPU stall that leaves it unproven, if there was one in the deadline before it."""
+    deadline_ns = table.run.convergence_ns
+    pairs = [
+        (one, _cpu_shortage(table, one.loss.earliest - deadline_ns, one.loss.latest).stall_reason) for one in losses
+    ]
+    of_coincidences = [stall for one, stall in pairs if one.is_coincidence]
+    if of_coincidences.count(None) >= lost_leaders.COINCIDENCES_MIN:
+        return pairs
+    # Coincidences only count if they are frequent, and without the stalls they may not have been.
+    first_stall = next(filter(None, of_coincidences), None)
+    return [(one, stall or first_stall) if one.is_coincidence else (one, stall) for one, stall in pairs]
+
+
+def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked, stall: Reason | None) -> None:
     """Adds a finding for a leader that lost its role. It is unproven if a busy machine may have caused the loss."""
     loss, run = unprovoked.loss, table.run
     tenure, successor, time = loss.tenure, loss.successor, loss.report.time
@@ -94,8 +106,7 @@ def _report_loss(table: Table, findings: Findings, unprovoked: Unprovoked) -> No
             f". If priorities or balancing move the {run.words.leader} on purpose, "
             "set `automatic_handover = true` in the system file"
         )
-    is_busy = _lost_to_cpu_ns(table, Intervals([lead_up])) >= cpu_waits.STALL_SHARE * run.detection_ns
-    findings.append(finding, ("presence", "order", "absence", "wait"), BUSY_MACHINE if is_busy else None)
+    findings.append(finding, ("presence", "order", "absence", "wait"), stall)
 
 
 def _describe_return(table: Table, loss: LostLeader, old: str) -> str:
@@ -166,22 +177,17 @@ def _report_rejections(table: Table, findings: Findings, attempts: list[Attempt]
     numbers = {"failed": len(failures), "writes": len(attempts), "duration_s": seconds(until - since)}
     finding = findings.new(WRITES_REJECTED, message, ops, servers, since, **numbers)
     finding.since, finding.until = since, until
-    is_busy = _may_be_timeouts(table, failures, len(attempts))
-    findings.append(finding, ("presence", "wait"), BUSY_MACHINE if is_busy else None)
+    shortage = _cpu_shortage(table, since, until)
+    timeouts = _timeouts_during(table, failures, shortage.stalls)
+    is_proven = not timeouts or 2 * (len(failures) - timeouts) > len(attempts)
+    findings.append(finding, ("presence", "wait"), None if is_proven else shortage.reason)
 
 
-def _may_be_timeouts(table: Table, failures: list[tuple[Op, Op]], write_count: int) -> bool:
-    """Returns True if a busy machine may explain why most of `write_count` writes failed.
-
-    That is so if the `failures` are no majority without the slow ones, and the servers lacked CPU for at least a
-    quarter of the time that the slow ones took.
-    """
+def _timeouts_during(table: Table, failures: list[tuple[Op, Op]], times: Intervals) -> int:
+    """Counts the failed writes that overlap these times, and were too slow to be plain refusals."""
+    spans = [(invoke.time, answer.time) for invoke, answer in failures]
     slow_ns = table.run.client_timeout_ns // 2
-    slow = [(invoke.time, answer.time) for invoke, answer in failures if answer.time - invoke.time >= slow_ns]
-    if 2 * (len(failures) - len(slow)) > write_count:
-        return False
-    waiting = Intervals(slow)
-    return 4 * _lost_to_cpu_ns(table, waiting) >= waiting.length_ns
+    return sum(1 for since, until in spans if until - since >= slow_ns and times.touches(since, until))
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

@@ -33,7 +33,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from onethrone.checker import failover_cost
-from onethrone.checker.facts import replicas, writes
+from onethrone.checker.facts import cpu, replicas, writes
 from onethrone.checker.facts.fact import EFFECTS, Proof
 from onethrone.checker.facts.leaderships import stretches
 from onethrone.checker.facts.table import Table, derived
@@ -194,10 +194,9 @@ def _report_double_promotion(table: Table, findings: Findings, double: DoublePro
     ops, numbers = [first.index, second.index], {"epoch": epoch, "duration_s": seconds(double.overlap_ns)}
     finding = findings.new(TWO_PROMOTIONS, message, ops, double.hosts, second.time, **numbers)
     # A stall is like a pause: the first replica may have lost the lock before it got to promote its server.
-    stalled = table.when("stalled", of=double.hosts).may
-    is_stalled = stalled.touches(first.earliest - replicas.lock_ttl_ns(table.run), second.latest)
+    shortage = cpu.shortage(table, double.hosts, first.earliest - replicas.lock_ttl_ns(table.run), second.latest)
     rests_on: list[Proof] = ["presence", "lines"] if double.is_simultaneous else ["presence", "lines", "absence"]
-    findings.append(finding, rests_on, Reason("starved", "a host was short of CPU time") if is_stalled else None)
+    findings.append(finding, rests_on, shortage.stall_reason)
 
 
 def _names_epoch(op: Op) -> bool:

@@ -3,8 +3,8 @@
 No lease can stop a paused process from working once more, or survive a lock service that forgets it. So a *suspect
 period*, such as an overlap of two leaders, is allowed if such causes cover all of it except for the tolerance.
 
-The *tail* is the longer of the lease and the grace period. A *stall* is a pause, a period of CPU starvation, or a slow
-disk or CPU. Except for a pause, the length of a stall is the delay that it causes.
+The *tail* is the longer of the lease and the grace period. A *stall* is a pause, or a slow disk or CPU. Except for a
+pause, the length of a stall is the delay that it causes. A host's late wakeups count as stalls in the best case only.
 
 The rules:
 
@@ -37,7 +37,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from onethrone.checker.facts import starvation
+from onethrone.checker.facts import cpu
 from onethrone.checker.facts.candidates import earliest, lease_of, link
 from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.fact import ON_LINKS, Extent, Fact, View
@@ -78,12 +78,11 @@ class CandidateStall(NamedTuple):
     since: int
     until: int
     length_ns: int
-    is_starved: bool = False
     is_verified: bool = True
 
     def explains(self, late_ns: int) -> bool:
         """Returns True if the stall is verified, and either froze the host throughout or can delay it by `late_ns`."""
-        is_whole = not self.is_starved and self.length_ns == self.until - self.since
+        is_whole = self.length_ns == self.until - self.since
         return self.is_verified and (is_whole or late_ns <= self.length_ns)
 
 
@@ -115,9 +114,24 @@ def allowance_for(table: Table, hosts: tuple[str, ...], since: int, until: int) 
 
     The result has an `uncertainty` if the answer differs between the best and the worst case.
     """
+    near = since - lease_of(table).tail_ns
+    stalls = [stall for host in hosts for stall in _stalls(table, host) if stall.since <= until and near <= stall.until]
+    allowance, delays = _allowance_given(table, hosts, since, until, stalls), cpu.delays(table, hosts, near, until)
+    if allowance.explained_by or allowance.uncertainty or not delays:
+        return allowance
+    stalls += [CandidateStall(delay.host, delay.earliest, delay.latest, delay.longest_ns) for delay in delays]
+    with_delays = _allowance_given(table, hosts, since, until, stalls)
+    if with_delays.explained_by:
+        return with_delays._replace(uncertainty=cpu.shortage(table, frozenset(hosts), near, until).reason)
+    return allowance
+
+
+def _allowance_given(
+    table: Table, hosts: tuple[str, ...], since: int, until: int, stalls: list[CandidateStall]
+) -> LeaseAllowance:
+    """Implements `allowance_for`, given the candidates' stalls around the suspect period."""
     lease, span = lease_of(table), (since, until)
     near = since - lease.tail_ns
-    stalls = [stall for host in hosts for stall in _stalls(table, host) if stall.since <= until and near <= stall.until]
     long = [stall for stall in stalls if 2 * stall.length_ns >= lease.duration_ns]
     short = [stall for stall in stalls if stall not in long and stall.until >= since - lease.duration_ns]
     stalled_ns = max(sum(stall.length_ns for stall in short if stall.host == host) for host in hosts)
@@ -138,11 +152,9 @@ def allowance_for(table: Table, hosts: tuple[str, ...], since: int, until: int) 
         if table.when("unknown").may.touches(near, until):
             reason = Reason("uncertain", "a fault with unknown effects may have been active")
             return LeaseAllowance(None, covered_ns, reason)
-        if lease.assumed:
-            # The real lease may be shorter than the assumed one, so any injected stall may have been long enough.
-            injected = [stall for stall in stalls if not stall.is_starved]
-            if since in union(covered([*long, *injected], clocks).values()):
-                return LeaseAllowance(None, covered_ns, assumed_lease(lease))
+        # The real lease may be shorter than the assumed one, so any stall may have been long enough.
+        if lease.assumed and since in union(covered(stalls, clocks).values()):
+            return LeaseAllowance(None, covered_ns, assumed_lease(lease))
         return LeaseAllowance(None, covered_ns)
     certain = [stall for stall in long if stall.explains(needed_ns - lease.grace_ns)]
     worst_case = covered(certain, [clock for clock in clocks if clock.is_known], "sure")
@@ -157,8 +169,6 @@ def _uncertainty_reason(stalls: Iterable[CandidateStall]) -> Reason:
     """Returns the reason why an allowance is uncertain, given the stalls that count only in the best case."""
     for stall in sorted(stalls):
         late = f"{stall.host} was delayed by up to {seconds(stall.length_ns)} s"
-        if stall.is_starved:
-            return Reason("starved", f"{late} while short of CPU time")
         if stall.is_verified:
             return Reason("uncertain", f"{late} at a time by a slow disk or a throttled CPU")
     return Reason(
@@ -230,13 +240,8 @@ def _beyond_leases(table: Table, hosts: tuple[str, ...], view: View) -> dict[str
 
 @derived
 def _stalls(table: Table, host: str) -> list[CandidateStall]:
-    """Returns all of a host's stalls: periods of CPU starvation, pauses, and slow disk or CPU faults."""
-    paused, periods = table.when("paused", of=host), starvation.periods(table)
-    stalls = [
-        CandidateStall(host, period.earliest, period.latest, period.delay_ns, is_starved=True)
-        for period in periods
-        if period.host == host
-    ]
+    """Returns all of a host's stalls: pauses, and slow disk or CPU faults."""
+    paused, stalls = table.when("paused", of=host), []
     verified = {
         span for span in _active(table, paused, "sure") if 2 * (span[1] - span[0]) >= lease_of(table).duration_ns
     }

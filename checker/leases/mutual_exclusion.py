@@ -55,7 +55,7 @@ from onethrone.checker.wording import GuaranteeSummary
 LINE_DELAY_NS = 200_000_000
 """Maximum time by which a line can be late on a host that reports no stall."""
 
-BROKEN_UP = Reason("starved", "short stalls explain each overlap, but together they may be one long overlap")
+BROKEN_UP = Reason("uncertain", "short stalls explain each overlap, but together they may be one long overlap")
 TURNS_UNCLEAR = "turns-unclear"
 FENCING_ADVICE = (
     "No lease can prevent this. Use fencing tokens: make the protected resource reject work from an old leader, "
@@ -195,7 +195,7 @@ def _suspects(table: Table) -> list[tuple[Overlap, LeaseAllowance]]:
                 began = overlap.since
             chains[overlap.hosts] = (began, overlap.until)
             if overlap.until - began > lease.tolerance_ns + lease.duration_ns // 2:
-                allowance = allowance._replace(uncertainty=BROKEN_UP)
+                allowance = allowance._replace(uncertainty=allowance.uncertainty or BROKEN_UP)
         suspects.append((overlap, allowance))
     return suspects
 
@@ -261,13 +261,15 @@ def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
         allowed = ("paused", "stalled") if lease_of(table).strict else ALLOWANCES
         if (allowance.explained_by not in allowed or allowance.uncertainty) and report.index not in named:
             named.add(report.index)
-            message = (
+            seen = (
                 f"{report.process} printed one more ACT line at {seconds(report.time)} s, "
-                f"{format_age(seconds(report.time - rival.begun))} after {rival.host} had taken over, and no pause or "
-                "stall explains it. It may have worked without the lease, "
-                "so check the lease right before each unit of work"
+                f"{format_age(seconds(report.time - rival.begun))} after {rival.host} had taken over"
             )
-            yield Reason("late-work-report", message, hosts)
+            if allowance.explained_by in allowed and allowance.uncertainty:
+                yield Reason(allowance.uncertainty.code, f"{seen}, but {allowance.uncertainty.message}", hosts)
+                continue
+            advice = "It may have worked without the lease, so check the lease right before each unit of work"
+            yield Reason("late-work-report", f"{seen}, and no pause or stall explains it. {advice}", hosts)
 
 
 def _usual_window_ns(leaderships: Sequence[CandidateLeadership]) -> int:

@@ -142,6 +142,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
         steps = [NextStep("Fix whatever stopped the run, then repeat it", again)]
     elif simulated:
         steps = [repeat]
+    elif any(reason.code == "spinning" for reason in verdict.inconclusive):
+        steps = [NextStep("Look for a busy loop, or repeat the run with a core for each server", again)]
     elif not verdict.unconfirmed and {reason.code for reason in verdict.inconclusive} & _STARVED:
         steps = [NextStep("Repeat the run on a less busy machine", again)]
     else:

@@ -33,7 +33,7 @@ def uncertain_reasons(verdict: Verdict) -> list[Reason]:
 
     If it is the controller that lacks the time, it reads the hosts' clocks too late to date their reports.
     """
-    return [reason for reason in verdict.inconclusive if reason.code not in ("starved", "clock-error")]
+    return [reason for reason in verdict.inconclusive if reason.code not in ("starved", "spinning", "clock-error")]
 
 
 def assert_passed_unless_starved(result: subprocess.CompletedProcess[str], results: Path) -> None:

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from onethrone.checker import run_stats
+from onethrone.checker.facts import cpu
 from onethrone.checker.facts.table import Table
 from onethrone.checker.guarantees.stability import FAILOVER_UNDONE, UNPROVOKED_FAILOVER
 from onethrone.checker.results import ViolationRecord
@@ -176,6 +177,6 @@ class _ElectionFinder:
         return leadership_end, False
 
     def _starved(self, time: int) -> tuple[str, ...]:
-        """Returns the voters that were short of CPU time within one detection timeout before `time`."""
+        """Returns the voters that stalled for lack of CPU time within one detection timeout before `time`."""
         since, voters = time - self._table.run.detection_ns, self._timeline.voters_at(time)
-        return tuple(host for host in voters if self._table.when("starved", of=host).sure.touches(since, time))
+        return tuple(host for host in voters if cpu.shortage(self._table, frozenset([host]), since, time).stalls)

@@ -51,6 +51,7 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import run_stats
+from onethrone.checker.facts import cpu
 from onethrone.checker.history import HistoryError, Op, ordered, read
 from onethrone.checker.results import seconds
 from onethrone.checker.schema import LeaseTerms
@@ -162,13 +163,13 @@ class _RoundsReader(ABC):
 
     def by_fault(self) -> dict[str, list[Round]]:
         """Measures all rounds, and groups them by their fault's name in `--faults`."""
-        stalls, is_complete = list(self._stalls()), self._all_arrived()
+        is_complete = self._all_arrived()
         by_fault: dict[str, list[Round]] = {}
         for fault, start_ns, end_ns in self.spans():
             round_ = Round("unknown", self._name, seconds(fault.took_effect), fault=fault.id)
             if is_complete and fault.outcome != "verified":
                 round_ = replace(round_, outcome="not verified")
-            elif is_complete and any(since < end_ns and until > start_ns for since, until in stalls):
+            elif is_complete and self._was_delayed(start_ns, end_ns):
                 round_ = replace(round_, outcome="starved")
             elif is_complete:
                 round_ = self.measure(round_, fault, end_ns)
@@ -183,17 +184,10 @@ class _RoundsReader(ABC):
         streams = [end.streams.get(host) for host in run.ensemble]
         return all(s is not None and s.sent is not None and s.sent == s.received for s in streams)
 
-    def _stalls(self) -> Iterator[tuple[int, int]]:
-        """Yields the start and end, in nanoseconds, of each period in which a host was short of CPU time."""
-        starved: dict[int | str, int] = {}
-        for op in self._ops:
-            if op.f == "starved":
-                starved.setdefault(op.process, op.time)
-            elif op.f == "recovered" and op.process in starved:
-                since, late_ns = starved.pop(op.process), as_dict(op.value).get("longest_ns")
-                if not (isinstance(late_ns, int) and late_ns < self.harmless_ns):
-                    yield since, op.time
-        yield from ((since, self.timeline.now) for since in starved.values())
+    def _was_delayed(self, start_ns: int, end_ns: int) -> bool:
+        """Returns True if a host woke up late between two times, by enough to spoil a measurement."""
+        delays = cpu.delays(self._table, self._table.run.ensemble, start_ns, end_ns)
+        return any(delay.longest_ns >= self.harmless_ns for delay in delays)
 
 
 class _ServerRounds(_RoundsReader):
