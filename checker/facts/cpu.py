@@ -10,12 +10,12 @@ The history has three measurements:
 detector, so that an election starts over. Both are uncertainties. They can make a failure inconclusive, but they never
 make it pass, so the estimates are generous.
 
-A server *spins* if it keeps running or waiting for a CPU for most of a failover deadline. Servers that begin to spin
-after they have joined the cluster get no credit for the cores that they take from each other. Servers that are still
-booting do, because it is not their fault that we packed five cold JVMs onto two cores.
+A server *spins* if it keeps running or waiting for a CPU for seconds. A *runaway* begins to spin after it has joined
+the cluster, and goes on for most of a failover deadline. Runaways get no credit for the cores that they take from each
+other. Servers that are still booting do, because it is not their fault that we packed five cold JVMs onto two cores.
 
 Example: four servers each wait for a CPU for 6 s of a 10 s outage, on two cores. If they are booting, they lost 6 s. If
-they spin on 1.6 cores, everything else took at most a fifth of the machine from them, so they lost 2 s.
+they are runaways on 1.6 cores, everything else took at most a fifth of the machine from them, so they lost 2 s.
 """
 
 from __future__ import annotations
@@ -36,6 +36,8 @@ from onethrone.checker.schema import CpuWait
 
 MOST: Final = 3 / 4
 """The only threshold: the share of a period, a timeout or a core that counts as most of it."""
+SPIN_MIN_NS: Final = 3_000_000_000
+"""A shorter burst of work is normal in an election."""
 JITTER_NS: Final = 100_000_000
 """Timestamps are inexact, so consecutive reports rarely touch. A shorter break between two reports is ignored."""
 
@@ -163,7 +165,7 @@ def _lost_shares(table: Table, hosts: frozenset[str], since: int, until: int) ->
     reports = _reports(table, hosts, since - margin_ns, until + margin_ns)
     # Only this measurement proves that the servers share a machine, and says how much of it they took.
     machine = _reports(table, ["controller"], since, until)
-    spins = [spin for spin in _spins(table, hosts, since, until) if spin.had_joined] if machine else []
+    spins = [spin for spin in _spins(table, hosts, since, until) if spin.is_runaway] if machine else []
 
     def share_of(positions: frozenset[int]) -> float:
         """Returns the share that is lost while the reports at these positions apply."""
@@ -199,8 +201,8 @@ class _Spin(NamedTuple):
     since: int
     until: int
     cores: float
-    had_joined: bool
-    """Whether the server was a quiet member of the cluster before, so this is neither a boot nor its usual load."""
+    is_runaway: bool
+    """Whether a quiet member of the cluster spun for most of a deadline. A boot or a constant load does not count."""
 
     def includes(self, report: Op) -> bool:
         """Returns True if a `cpu-wait` report is part of this spin."""
@@ -208,17 +210,17 @@ class _Spin(NamedTuple):
 
 
 def _spins(table: Table, hosts: frozenset[str], since: int, until: int) -> list[_Spin]:
-    """Returns the spins of these hosts' servers that fill most of a failover deadline between two times."""
+    """Returns the spins of these hosts' servers between two times."""
     deadline_ns, spins = table.run.convergence_ns, []
     reports = _reports(table, hosts, since - deadline_ns, until)
     busy = [op for op in reports if op.value.ran_ns + op.value.waited_ns >= MOST * op.value.span_ns]
     for host in hosts.intersection(table.run.ensemble):
         for start, end in _without_jitter(_span(op) for op in busy if op.process == host):
             first, last = max(start, since), min(end, until)
-            if last - first >= MOST * deadline_ns:
+            if last - first >= SPIN_MIN_NS:
                 was_quiet = start > since - deadline_ns + JITTER_NS
-                had_joined = was_quiet and _had_joined(table, host, start, end)
-                spins.append(_Spin(host, start, end, _server_cores(table, [host], first, last), had_joined))
+                is_runaway = last - first >= MOST * deadline_ns and was_quiet and _had_joined(table, host, start, end)
+                spins.append(_Spin(host, start, end, _server_cores(table, [host], first, last), is_runaway))
     # On an overloaded machine, even a server with little to do is always waiting for its turn.
     times = Intervals((spin.since, spin.until) for spin in spins)
     used_ns = sum(spin.cores * (spin.until - spin.since) for spin in spins)
@@ -283,7 +285,7 @@ def _reason(shortage: Shortage) -> Reason:
         users = join_with_and([f"{user} used {used:.1f}" for user, used in cores.items()])
         message += f" (CPU cores: {machine[0].value.cores:g}, of which {users})"
     spins = _spins(table, hosts, *span)
-    if any(spin.had_joined for spin in spins) or (spins and main_user == _SERVERS):
+    if any(spin.is_runaway for spin in spins) or (spins and main_user == _SERVERS):
         message += f"; the servers used the CPU themselves: {spinning(table, hosts, *span)}"
         return Reason("spinning", f"{message}; look for a busy loop, or give each server its own core", tuple(names))
     return Reason("starved", f"{message}; {_ADVICE[main_user or _OUTSIDE]}", tuple(names))

@@ -312,16 +312,14 @@ def _check_required_replicas(table: Table, settings: Replication, findings: Sett
                     f"the last one {_duration(oks[-1].time - since)} after it lost contact"
                 )
                 ops = [table.ops_around(since, since)[0], oks[0].index, oks[-1].index]
-                stall = (
-                    cpu.shortage(table, frozenset([primary]), since, oks[-1].time).stall_reason if grace_ns else None
-                )
+                stall = cpu.shortage(table, frozenset([primary]), since, oks[-1].time).stall_reason
                 findings.add(
                     UNREPLICATED_WRITE,
                     message,
                     ops,
                     [primary],
                     oks[0].time,
-                    uncertainty=stall,
+                    uncertainty=stall if grace_ns else None,
                     is_inferred=is_inferred,
                     confirm_with=confirm_with,
                     writes=len(oks),

@@ -79,8 +79,11 @@ BOOT_S, BOOT_WEIGHT = 20.0, 0.05
 LAB_BYTES = 1 << 30
 """The memory reserved for a lab that is still booting. It is enough for five JVMs."""
 
-STARVED_REASONS = frozenset({"starved", "clock-error", "uncertain", "events-missing"})
-"""The reasons for an inconclusive verdict that can be caused by a lack of CPU time."""
+STARVED_REASONS = frozenset({"starved", "spinning", "clock-error", "uncertain", "events-missing"})
+"""The reasons for an inconclusive verdict that can be caused by a lack of CPU time.
+
+Spinning servers are only inconclusive if the machine had other work too, so a rerun with less load can fail them.
+"""
 
 
 def starved(codes: Collection[str]) -> bool:

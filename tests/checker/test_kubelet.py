@@ -103,6 +103,20 @@ def test_only_the_kill_of_a_primary_without_a_majority_is_fencing(
     assert not [finding for finding in verdict.findings if "failureThreshold" in (finding.advice or "")]
 
 
+@pytest.mark.parametrize(("late_s", "outcome"), [(0.11, "failed"), (5, "inconclusive")])
+def test_only_a_stall_leaves_a_probe_kill_unproven(tmp_path: Path, late_s: float, outcome: str) -> None:
+    builder = PrimaryHistoryBuilder(3, {"kubernetes": True, "warning_policy": {"fail_on": ["probe-kill"]}})
+    builder.add("n3", "info", "starved", {"late_ns": round(late_s * 1e9)}, at=10)
+    builder.add("n3", "info", "recovered", {}, at=18)
+    kubelet(builder, "killing", 18, "n3", probe=LIVENESS)
+    stops(builder, 19, host="n3")
+    kubelet(builder, "started", 20, "n3")
+    builder.started("n3", 20)
+    builder.streams("n3", "n1", 21)
+    verdict = builder.finish().check(tmp_path)
+    assert (verdict.outcome, "starved" in codes(verdict)) == (outcome, outcome == "inconclusive")
+
+
 def test_losing_one_of_two_coordinators_is_no_reason_to_fence(tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder(3, {"kubernetes": True}, leader_label="role=primary", deciders=["d1", "d2"])
     builder.hit(partition("n1", "d1"), 10, 30)

@@ -169,7 +169,7 @@ def test_one_late_line_proves_nothing_either_way(
     (35, {}, lambda builder: builder.pause("n2", 25, 35), "inconclusive: late-work-report"),
     (35, {}, lambda builder: builder.pause("n4", 17.1, 35), "inconclusive: late-work-report"),
     (50, {}, lambda builder: builder.pause("n2", 17.1, 35), "inconclusive: late-work-report"),
-    (22, {}, lambda builder: builder.starve("n2", 17, 23, late_s=2), "passed"),
+    (22, {}, lambda builder: builder.starve("n2", 17, 23, late_s=2), "inconclusive: starved"),
     (35, {}, lambda builder: builder.starve("n2", 17, 36, late_s=0.3), "inconclusive: late-work-report"),
     (25, {"volatile": True}, lambda builder: builder.kill("n1", 15, 18), "passed"),
     (25, {"volatile": True, "strict": True}, lambda builder: builder.kill("n1", 15, 18),
@@ -499,7 +499,7 @@ def test_a_fault_that_lasts_acquits_for_no_more_than_one_delay_and_the_grace(
 
 
 @pytest.mark.parametrize(("late_s", "stops_at", "expected"), [
-    (0.5, 20.6, "passed stalled"), (0.5, 22, "overlap"), (8, 35, "passed paused"), (8, 60, "inconclusive: starved"),
+    (0.5, 20.6, "inconclusive: starved"), (0.5, 22, "overlap"), (8, 35, "inconclusive: starved"),
 ])  # fmt: skip
 def test_a_busy_machine_explains_only_its_delay(
     late_s: float, stops_at: float, expected: str, verdict_of: VerdictOf
@@ -534,11 +534,11 @@ def test_nothing_outlives_a_waiting_candidate(killed: str, expected: str, verdic
     assert verdict_of(builder.finish(90)) == expected
 
 
-@pytest.mark.parametrize(("pieces", "expected"), [(1, "passed stalled"), (2, "inconclusive: starved")])
+@pytest.mark.parametrize(("pieces", "expected"), [(1, "passed stalled"), (2, "inconclusive: uncertain")])
 def test_stalls_that_break_up_an_overlap_do_not_acquit(pieces: int, expected: str, verdict_of: VerdictOf) -> None:
     builder = LeaseHistoryBuilder(probed=True)
     builder.isolate("n2", 10, 40)
-    builder.starve("n2", 5, 80, late_s=2)
+    builder.effect("slow", [{"cpu": ["n2"]}], 5, 80, size={"delay_s": 2})
     builder.probes("n2", 1, 18)
     for at in range(20, 20 + 4 * pieces, 4):
         builder.probes("n2", at, at + 2)

@@ -27,6 +27,7 @@ from onethrone.harness.campaign.journal import Job
 ATTEMPTS_MAX = 3
 STARVED_CAUSE = "the machine was too busy to tell whether the servers met their deadlines"
 """The common cause of all starved runs, whose own messages differ in their times."""
+SPINNING_CAUSE = "the servers used up the CPU themselves, as in a busy loop"
 
 
 class RepeatedRun(NamedTuple):
@@ -132,8 +133,15 @@ class DiscardedRuns(NamedTuple):
                 if run.runs_before > latest_occasion:
                     occasions, latest_occasion = occasions + 1, position
         return cls(
-            Counter(STARVED_CAUSE if run.outcome.starved else run.outcome.error for run in discarded),
+            Counter(_discard_cause(run) for run in discarded),
             Counter(run.job.target for run in discarded),
             occasions,
             [run for run in discarded if not needs_rerun(run)],
         )
+
+
+def _discard_cause(run: CampaignRun) -> str:
+    """Returns why a run was discarded, in the same words for all runs with the same kind of CPU shortage."""
+    if run.outcome.spun:
+        return SPINNING_CAUSE
+    return STARVED_CAUSE if run.outcome.starved else run.outcome.error

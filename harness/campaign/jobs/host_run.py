@@ -136,6 +136,7 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
         has_coverage = outcome.is_undisturbed and not (reported.stood_still_s or spec.job.bug)
         _add_extras(run, verdict, spec.job, outcome, has_coverage=has_coverage)
     outcome.starved = pool.starved([reason.code for reason in reasons]) and not reported.stood_still_s
+    outcome.spun = any(reason.code == "spinning" for reason in reasons)
     outcome.bytes = outcomes.size_of(folder)
     outcomes.save(outcome, folder)
 

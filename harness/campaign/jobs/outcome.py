@@ -138,6 +138,8 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     failure: Failure | None = None
     error: str = ""
     """What failed in the harness, or why the run was discarded. Such a run adds nothing to the coverage."""
+    spun: bool = False
+    """Whether the run is inconclusive because its own servers used up the CPU."""
     starved: bool = False
     """True if the run's hosts may have been short of CPU time."""
     system: str = ""

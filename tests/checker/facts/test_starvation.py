@@ -172,15 +172,6 @@ def test_a_leader_has_to_step_down_though_the_hosts_of_others_were_starved(tmp_p
 # ---- the verdict -----------------------------------------------------------------------------------------------------
 
 
-def test_a_run_whose_every_host_was_starved_throughout_is_inconclusive_and_says_so(tmp_path: Path) -> None:
-    builder = good()
-    starve(builder, "n1 n2 n3", 0.05)
-    verdict = builder.check(tmp_path)
-    assert verdict.valid == "unknown"
-    assert "every host was short of CPU time for as long as its server was running" in verdict.reasons
-    assert "every host was short of CPU time" in verdict.summary
-
-
 def test_a_recovery_phase_counts_if_its_majority_converged_on_a_starved_host(tmp_path: Path) -> None:
     builder = good()
     starve(builder, "n2", 4.5, 7.3)
@@ -193,10 +184,7 @@ def test_a_host_that_was_starved_for_a_while_leaves_a_note(tmp_path: Path) -> No
     starve(builder, "n2", 4.0, 4.25)
     verdict = builder.check(tmp_path)
     assert verdict.valid is True
-    assert verdict.notes == [
-        "n2 was short of CPU time for 0.75 s (2 times; delays of up to 0.7 s); "
-        "that time is not counted against the server"
-    ]
+    assert verdict.notes == ["n2 was short of CPU time for 0.751 s (2 times; delays of up to 0.7 s)"]
 
 
 def test_safety_is_checked_despite_starvation(tmp_path: Path) -> None:

@@ -150,6 +150,16 @@ def test_an_append_is_lost_only_if_no_stale_read_explains_its_absence(calls: Any
         assert list_picture.draw(violation, record.proof(violation))
 
 
+@pytest.mark.parametrize(("until", "valid"), [(10, False), (39, "unknown")])
+def test_a_cpu_shortage_leaves_a_lost_append_unproven(until: int, valid: Any, tmp_path: Path) -> None:
+    builder = long_run()
+    for n, host in enumerate(ALL):
+        builder.append(0, [], host, 39 + n / 10)
+    builder.add("n1", "info", "starved", {"late_ns": 10**9}, at=9)
+    builder.add("n1", "info", "recovered", {}, at=until)
+    assert builder.check(tmp_path).valid == valid
+
+
 @pytest.mark.parametrize("outcome", ["fail", "info"])
 @pytest.mark.parametrize(
     ("tries", "pause_s", "valid"),

@@ -54,8 +54,8 @@ def test_failsafe_mode_keeps_a_primary_that_reaches_every_member(
     assert status(builder.finish().check(tmp_path)) == expected
 
 
-@pytest.mark.parametrize(("cpu_share", "expected"), [(0.002, (UNTESTED, "unknown")), (0.1, (BROKEN, False))])
-def test_only_a_standstill_explains_a_demotion(cpu_share: float, expected: tuple[str, Any], tmp_path: Path) -> None:
+@pytest.mark.parametrize(("cpu_share", "expected"), [(0.2, (UNTESTED, "unknown")), (0.3, (BROKEN, False))])
+def test_only_a_stall_explains_a_demotion(cpu_share: float, expected: tuple[str, Any], tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder(3, failsafe=True, **LOCK)
     builder.hit(STORE_DOWN, 20, 40)
     builder.wait_for_cpu("n3", 20, 23, ran=cpu_share, waited=1 - cpu_share)

@@ -78,7 +78,7 @@ REASONS: dict[str, Callable[[HistoryBuilder], None]] = {
     "loss": lambda builder: builder.fault("f", "loss", [{"degraded": {"n3": ["n1"]}}], 20, 22, size={"loss": 0.01}),
     "request": lambda builder: builder.fault("f", "step-down", [], 22),
     "load": lambda builder: builder.fault("f", "load", [], 20, 22, is_load=True),
-    "stall": lambda builder: starve(builder, 0.6),
+    "stall": lambda builder: starve(builder, 0.8),
     "membership": reconfigure,
 }
 
