@@ -6,47 +6,24 @@ coordinators. It is *required* to work while a healthy majority has a leader tha
 affects the route, that leader, or the links between them. A fault on the old leader is no excuse. For the user's
 applications, neither is a fault on a minority of the coordinators.
 
-    cluster       ok ok  x  x  x  ok ok ok ok ok ok ok ok ok ok ok ok ok
-    application   ok ok  x  x  x  x  x  x  x  x  x  x  x  x  x  x  x  ok
-    deadline             |<- failover deadline ->|<----- 60 s ----->|
-
-An outage has two kinds of timers, which `checker.waits` measures:
-
-    overall   counts all the time in which the application was required to work
-    strict    runs only while nothing can excuse the application, and restarts whenever the healthy majority changes
-
-The rules:
-
-1.  For the user's applications, no timer runs until one failover deadline after the outage began.
-2.  Their strict timers need all faults to be healed, or only members to be down that refuse connections, among them
-    the old leader. After a fault that dropped packets, they pause while TCP may still be backing off.
-3.  The automatic client has short timeouts and a single connection. So its strict timers run whenever it is required to
-    work, and one success ends its outage.
-4.  An application that has stopped getting requests cannot show that it has recovered, so that time is uncertain. A
-    program that hangs on one request is still trying.
-5.  A proxy that a fault hit directly may not have recovered properly, so the rest of the automatic client's outage is
-    uncertain.
-6.  While the cluster acknowledges Onethrone's own writes, it does not matter whether its servers lack CPU time. Only
-    the application's own waits for a CPU, and those of its proxies, are subtracted.
+`checker.application_gaps` compares its outages with their deadlines.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise, zip_longest
+from itertools import pairwise
 from typing import Final, NamedTuple, get_args
 
 from onethrone.checker.facts import applications, clients, outages, services, writes
 from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, leaders
-from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, ON_LINKS, Extent, Uncertainty, View
+from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Extent, View
 from onethrone.checker.facts.faults import RecordedFault
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, StepFunction, sweep, union
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, StepFunction, sweep
 from onethrone.checker.facts.outages import Outage
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.results import Reason
 from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty
 
 DEADLINE_MIN_NS: Final = 60_000_000_000
 """How long an application may take. A proxy's health check interval is unknown, so this allows three 20 s apart."""
@@ -54,16 +31,10 @@ TCP_BACKOFF_MAX_NS: Final = 120_000_000_000
 """The longest time between two retransmissions on Linux (TCP_RTO_MAX)."""
 ROLE_LAG_NS: Final = 3_000_000_000
 """How far apart an outage and the change of roles that caused it may appear, since roles and requests are sampled."""
-REQUEST_GAP_MAX_NS: Final = 3_000_000_000
-"""The longest time between two requests of steady traffic. At the lowest rate, they are 2 s apart."""
 REFUSING_FAULTS: Final = ("kill", "stop")
 """The fault types that close a server's connections, and make its host refuse new ones."""
 SILENCING: Final = ("down", "paused", "drops", "degraded", "no-clients", "unknown")
 """The effects with which any other fault can leave a connection without an answer."""
-
-PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited or been hit by a fault")
-FEW_TRIES: Final = Reason("few-tries", "the application did not keep trying")
-NO_REQUESTS: Final = Reason("few-tries", "Onethrone sent it no requests for part of that time")
 
 
 class TestedApplication(NamedTuple):
@@ -80,13 +51,6 @@ class TestedApplication(NamedTuple):
     def is_automatic(self) -> bool:
         """Whether this is Onethrone's own proxy or Sentinel client, and not one of the user's applications."""
         return not self.host
-
-
-class Timers(NamedTuple):
-    """The timers of one outage."""
-
-    overall: Duty
-    strict: list[Duty]
 
 
 def of_user(run: RunOp) -> list[TestedApplication]:
@@ -161,7 +125,7 @@ def observed_until(table: Table, application: TestedApplication) -> int:
     invoke, answer = requests[-1]
     if not application.is_program:
         return invoke.time + 1  # a later timeout says nothing about how a later request would have fared
-    return answer.time if answer else max(invoke.time, _checked_until(table))
+    return answer.time if answer else max(invoke.time, checked_until(table))
 
 
 @derived
@@ -286,74 +250,16 @@ def required(table: Table, application: TestedApplication, since: int, until: in
 
     It is required to work while a healthy majority has a writable leader, and no fault affects its route there.
     """
-    for start, end, state in writable(table).within(max(since, table.started_at), min(until, _checked_until(table))):
+    for start, end, state in writable(table).within(max(since, table.started_at), min(until, checked_until(table))):
         if state:
             _, leader = state
             for span in route_affected(table, application, leader).may.gaps(start, end):
                 yield *span, leader
 
 
-def timers(table: Table, application: TestedApplication, outage: Outage, accepting: Intervals, now_ns: int) -> Timers:
-    """Returns the timers that measure an application's outage against its recovery deadline, up to `now_ns`.
-
-    The overall timer adds up all the time in which the application was required to work. There is also a strict timer
-    for each unbroken part of that time in which no fault can explain the outage. All timers pause outside `accepting`,
-    the times at which the cluster accepted writes.
-    """
-    since, until = outage.since, min(outage.until, now_ns, _checked_until(table))
-    periods = list(required(table, application, since, until))
-    paused = Intervals(accepting.gaps(since, until))
-    if not application.is_automatic:
-        paused |= Intervals([(since, since + table.run.convergence_ns)])
-    own = frozenset([application.host])
-    # The table's uncertainties about the application's own host come from its exits, which are no excuse.
-    hosts = (route(table, application) - own).union(leader for _, _, leader in periods)
-    overall = Duty(
-        hosts,
-        since,
-        until,
-        deadline_ns(table.run, application),
-        paused=paused | (ALWAYS - Intervals((start, end) for start, end, _ in periods)),
-        uncertainties=list(_uncertainties(table, application, outage, until)),
-        askers=hosts | own,
-        depends_on=own,
-    )
-    excused = NEVER
-    if not application.is_automatic:
-        excused = _excused(table, since)
-        if table.run.client_timeout_s and not table.run.workload:  # the timers run only while our own writes succeed
-            overall = overall._replace(only_delayed_by=own | proxies(table, application))
-        paused |= _tcp_backoff(table, since)
-    strict = [
-        overall._replace(hosts=route(table, application) - own | {leader}, since=first, until=last, paused=paused)
-        for start, end, leader in periods
-        for first, last in excused.gaps(start, end)
-    ]
-    return Timers(overall, strict)
-
-
 def old_leaders(table: Table, since: int, until: int) -> frozenset[str]:
     """Returns the servers that led shortly before or during the period from `since` to `until`, but not at its end."""
     return frozenset(table.hosts("leads", since - ROLE_LAG_NS, until)) - leaders(table).at(until - 1)
-
-
-def _effect_times(fault: RecordedFault) -> Intervals:
-    """Returns the times at which a fault may have had any effect."""
-    return union(extent.may for extent in fault.effects.values())
-
-
-def _excused(table: Table, since: int) -> Intervals:
-    """Returns when a fault may keep a correct application from recovering, in an outage that began at `since`."""
-    faults = [fault for fault in table.faults if fault.until > since]
-    others = union(_effect_times(fault) for fault in faults if fault.f not in REFUSING_FAULTS)
-    old_leader_down = Intervals(
-        (start, end)
-        for fact, extent in table.rows("down")
-        for start, end in extent.sure.overlapping(since, FOREVER)
-        if table.when("leads", of=fact.host).may.overlapping(since - ROLE_LAG_NS, start)
-    )
-    services_hit = table.when(*ON_HOSTS, of=frozenset(table.run.services)).may
-    return others | services_hit | (table.when(*EFFECTS).may - old_leader_down)
 
 
 def silent_faults(table: Table, since: int, until: int) -> list[RecordedFault]:
@@ -363,49 +269,6 @@ def silent_faults(table: Table, since: int, until: int) -> list[RecordedFault]:
     return [fault for fault in silencing if fault.f not in REFUSING_FAULTS]
 
 
-def _tcp_backoff(table: Table, since: int) -> Intervals:
-    """Returns when TCP may not yet have retried a packet that a fault dropped in an outage that began at `since`.
-
-    TCP doubles the time between its retries, so the next one may take as long as the silence has lasted. The host of a
-    paused server still acknowledges packets.
-    """
-    faults = silent_faults(table, since, FOREVER)
-    dropping = [fault for fault in faults if any(fact.kind != "paused" for fact in fault.effects)]
-    silent_since = max(since, min((fault.since for fault in dropping), default=since))
-    ends = (fault.until for fault in dropping if fault.until < FOREVER)
-    return Intervals((end, end + min(TCP_BACKOFF_MAX_NS, end - silent_since)) for end in ends)
-
-
-def _uncertainties(table: Table, application: TestedApplication, outage: Outage, until: int) -> Iterator[Uncertainty]:
-    """Yields the reasons why an outage that is timed up to `until` may have lasted through no fault of the route."""
-    if application.is_automatic:
-        hits = table.when(*ON_HOSTS, "unknown", "service-down", of=proxies(table, application)).may
-        if (hit_at := hits.first_from(outage.since)) < until:
-            yield Uncertainty(PROXY_HIT, ("wait",), hit_at, until)
-    tries = Intervals((request.invoke.time, request.invoke.time + 1) for request in outage.requests)
-    if application.is_program:
-        tries |= Intervals((invoke.time, answer.time if answer else FOREVER) for invoke, answer in outage.requests)
-    for start, end in tries.gaps(outage.since, until):
-        if 3 * (end - start) > deadline_ns(table.run, application):
-            yield Uncertainty(FEW_TRIES, ("wait",), start, end)
-
-
-def unobserved(application: TestedApplication, outage: Outage, until: int) -> Iterator[Uncertainty]:
-    """Yields the pauses in the traffic during which an application may have recovered, in an outage up to `until`.
-
-    The traffic pauses if Onethrone cannot reach the host, or if too many requests hang.
-    """
-    for request, following in zip_longest(outage.requests, outage.requests[1:]):
-        if request.is_ok or (following and not following.is_ok):
-            continue
-        start = request.invoke.time
-        if application.is_program:
-            start = request.answer.time if request.answer else FOREVER
-        end = following.invoke.time if following else until
-        if end - start > REQUEST_GAP_MAX_NS:
-            yield Uncertainty(NO_REQUESTS, ("wait",), start, end)
-
-
-def _checked_until(table: Table) -> int:
+def checked_until(table: Table) -> int:
     """Returns when Onethrone began to shut the cluster down, in ns. Nothing is required after that."""
     return min(table.shutdown_at, table.stopping_at)

@@ -20,12 +20,12 @@ from typing import Final, NamedTuple
 
 from onethrone.checker import application as rules
 from onethrone.checker.application import TestedApplication
+from onethrone.checker.deadlines.comparison import GapPiece
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.outages import Outage
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and
-from onethrone.checker.waits import DutyWait
 
 _READ_ONLY: Final = re.compile(r"(?i)read.?only|not.?(writable.?)?(primary|master|leader)|during recovery")
 _TIMEOUT: Final = re.compile(r"(?i)time[d ]*out|no (answer|response)")
@@ -42,7 +42,7 @@ class Responsibility(NamedTuple):
     """The proxy or the coordinators through which the automatic client could not write either, if any."""
 
 
-def blame(table: Table, application: TestedApplication, wait: DutyWait) -> Responsibility:
+def blame(table: Table, application: TestedApplication, wait: GapPiece) -> Responsibility:
     """Returns who is responsible for a wait in which one of the user's applications missed its deadline.
 
     The result has a sentence of evidence, based on whether Onethrone's own clients could write at that time. It points
@@ -72,7 +72,7 @@ def blame(table: Table, application: TestedApplication, wait: DutyWait) -> Respo
     )
 
 
-def advice(table: Table, outage: Outage, wait: DutyWait, error: str) -> str:
+def advice(table: Table, outage: Outage, wait: GapPiece, error: str) -> str:
     """Returns what usually fixes an application that missed its deadline in this situation, without a period.
 
     `error` is its most common error during the wait, or "" if its requests only hung.

@@ -2,7 +2,7 @@
 
 `checker.watch` asks once the cluster itself needs no more time. An application has *recovered* if it has no ongoing
 outage, and its requests have been succeeding for a few seconds since the last change in the cluster. Until then, the
-wait continues for as long as the application is required to work, and its timer (`checker.application`) has not yet
+wait continues for as long as the application is required to work, and `checker.application_gaps` has not yet
 proved a missed deadline.
 
     kill ... new primary ... 30 successes                        the wait ends
@@ -10,26 +10,29 @@ proved a missed deadline.
 
 The rules:
 
-1.  After an application has missed its overall deadline, waits ignore it until that outage is over. Only full recovery
+1.  After an application was proved to be slow, waits ignore it until that outage is over. Only full recovery
     still waits, because the verdict depends on it.
-2.  After it has missed a strict deadline, or has exited and will not be restarted, no wait includes it again.
+2.  After it was proved not to reconnect, or has exited and will not be restarted, no wait includes it again.
 3.  The automatic client has recovered as soon as one write has succeeded since the last change.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import replace
 from typing import Final
 
 from onethrone.checker import application as rules
 from onethrone.checker.application import TestedApplication
+from onethrone.checker.application_gaps import ProxyGap, ReconnectGap, RecoveryGap
+from onethrone.checker.deadlines.comparison import GapComparison, compare
+from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts import outages
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.outages import NormalBehavior, Outage
 from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.history import Op
-from onethrone.checker.waits import Duty, best_case_waits
 
 MARGIN_NS: Final = 6_000_000_000
 """How long a timer runs past its deadline, to cover clock errors and late reports."""
@@ -134,10 +137,11 @@ class ApplicationWatch:
 
         A miss sets `has_just_missed`. If no fault can explain the miss, it also sets `has_failed`.
         """
-        overall, strict = rules.timers(table, self.application, outage, accepting, now_ns)
-        self.has_failed = any(_is_proven(table, duty, now_ns) for duty in strict)
-        is_strict_now = any(duty.until == now_ns for duty in strict)
-        if self.has_failed or (not is_strict_now and _is_proven(table, overall, now_ns)):
+        facts = (table, self.application, outage, accepting, now_ns)
+        strict = _with_margin(table, (ProxyGap if self.application.is_automatic else ReconnectGap).of(*facts))
+        self.has_failed = bool(strict.missed)
+        may_yet_fail = any(wait.since < wait.until == now_ns for wait in (*strict.met, *strict.overdue))
+        if self.has_failed or (not may_yet_fail and _with_margin(table, RecoveryGap.of(*facts)).missed):
             self._missed_at, self.has_just_missed = now_ns, True
             return False
         return True
@@ -148,7 +152,6 @@ def _is_at_end(table: Table) -> bool:
     return table.phases.at(FOREVER - 1) == "everyone"
 
 
-def _is_proven(table: Table, duty: Duty, now_ns: int) -> bool:
-    """Returns True if a timer has run past its deadline by a safe margin."""
-    extended = duty._replace(deadline_ns=duty.deadline_ns + MARGIN_NS)
-    return any(wait.is_overdue for wait in best_case_waits(table, extended, now_ns))
+def _with_margin(table: Table, gap: Gap) -> GapComparison:
+    """Compares a gap with its deadline plus `MARGIN_NS`."""
+    return compare(table, [replace(gap, deadline_ns=gap.deadline_ns + MARGIN_NS)])

@@ -22,6 +22,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from onethrone.checker import run_stats
+from onethrone.checker.deadlines.boots import BootGap
+from onethrone.checker.deadlines.comparison import compare
+from onethrone.checker.deadlines.interface import Gap, GapRule
 from onethrone.checker.facts import dns, writes
 from onethrone.checker.facts.conditions import NOBODY, Conditions, Hosts, conditions, parties
 from onethrone.checker.facts.intervals import Intervals, Span
@@ -29,15 +32,23 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import ViolationType
 from onethrone.checker.plural import plural
-from onethrone.checker.results import DNS_FAULT, Reason, Result, ViolationRecord, format_duration, seconds
+from onethrone.checker.results import DNS_FAULT, Result, ViolationRecord, format_duration, seconds
 
 NOTICED: Final = 4
 """How long an election with one split vote can take, as a multiple of the failure detection time."""
 
-STARVED: Final = Reason("starved", "a host was short of CPU time just then")
-
 _RANKS: Final = ("no-leader", "failover-timeout", "not-serving", "exit", "left-out")
 """The codes of DNS outages, worst first."""
+
+
+class DnsGap(Gap):
+    """An outage of a majority that is healthy except for DNS."""
+
+    title = "Warnings about outages during DNS faults"
+
+    def peers(self, table: Table) -> Hosts:
+        """Returns nobody, since `dns-working` already covers the time after a fault."""
+        return NOBODY
 
 
 def dns_outage(
@@ -105,21 +116,25 @@ def add_warnings(
 
     It skips the outages that overlap a span that is already `reported`.
     """
-    faulty = Intervals((period.since, period.until) for period in dns.fault_times(table.root))
     covered = Intervals(reported)
     for outage in (outage for outage in outages if outage.code == kind.code):
         since, until = outage.time, outage.until or outage.time
         # An acknowledged write shows that there was a leader, whatever the logs say.
         unserved = writes.served(table).gaps(since, until)
-        if covered.touches(since, until) or all(faulty.within(*gap).length_ns <= deadline_ns for gap in unserved):
+        label = f"without a {table.run.words.leader}" if kind.code == "no-leader" else "without an acknowledged write"
+        waits = compare(
+            table, (DnsGap(frozenset(outage.servers), *span, deadline_ns, label=label) for span in unserved)
+        )
+        if covered.touches(since, until) or not waits.overdue:
             continue
+        wait, uncertainty = next(iter(findings.add_sums(waits).overdue.items()))
         what = f"there was no {table.run.words.leader}" if kind.code == "no-leader" else "no write succeeded"
         message = f"{what} for {format_duration(seconds(until - since))}"
         finding = findings.new(kind, message, table.ops_around(since, until), outage.servers, since, **outage.numbers)
         finding.since, finding.until, finding.explained_by = since, until, DNS_FAULT
         finding.advice = "To keep working while DNS fails, give the servers fixed addresses, or a local DNS cache"
-        is_starved = table.when("starved").may.touches(since, until)
-        findings.append(finding, ("presence", "absence", "wait"), STARVED if is_starved else None, is_tolerated=True)
+        finding.gap = wait.record()
+        findings.append(finding, ("presence", "absence"), uncertainty, is_tolerated=True)
 
 
 def _majority_ignoring_dns(now: Conditions) -> Hosts:
@@ -187,3 +202,34 @@ def describe(outages: Sequence[ViolationRecord]) -> str:
     more = f" (and {plural(len(outages) - len(shown), 'more outage')})" if len(outages) > len(shown) else ""
     events = ". Also, ".join(f"at {seconds(outage.time):.1f} s, {outage.message}" for outage in shown)
     return f"Attributed to DNS faults, so not counted as a violation: {events}{more}."
+
+
+RULES = (
+    GapRule(
+        name="dns-cache",
+        applies_to=Gap,
+        effect="extends",
+        label="for DNS timeouts and caches",
+        when="A [DNS fault](#dns-faults) between two of the hosts has ended, but a lookup may still be pending, or a "
+        "cache may hold the wrong answer.",
+        allowance=lambda table, gap: dns.allowances(table, gap.peers(table)).within(*gap.span),
+    ),
+    GapRule(
+        name="dns-during-boot",
+        applies_to=BootGap,
+        effect="subtracts",
+        label="with a DNS fault",
+        when="The host gets wrong DNS answers, or may still be waiting for a lookup.",
+        allowance=lambda table, gap: dns.boot_delays(table, min(gap.hosts)),
+    ),
+    GapRule(
+        name="dns-working",
+        applies_to=DnsGap,
+        effect="subtracts",
+        label="outside DNS faults",
+        when="No DNS fault is active.",
+        allowance=lambda table, gap: gap.outside(
+            Intervals((one.since, one.until) for one in dns.fault_times(table.root))
+        ),
+    ),
+)

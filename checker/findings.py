@@ -3,7 +3,7 @@
 Every finding passes through this module once. The first rule that applies decides:
 
 1.  If an `Uncertainty` affects its proof, it is unproven. That makes the guarantee inconclusive if the finding would
-    fail the run. This rule skips missed deadlines, because `checker.waits` has already allowed for their uncertainties.
+    fail the run. This rule skips missed deadlines, because `checker.deadlines` has already applied the uncertainties.
 2.  If a fault that changed a server's data can explain it, it is listed as that fault's impact
     (`checker.fault_impact`).
 3.  If it depends on timing and the timeouts were shortened, it is unconfirmed (`checker.shortened_timeouts`).
@@ -20,6 +20,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog, fault_impact, gray_faults, refused_promotions
+from onethrone.checker.deadlines.comparison import GapComparison, GapPiece
 from onethrone.checker.facts import dns
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.forgetting.changes import DataChange, as_faults
@@ -35,8 +36,9 @@ from onethrone.checker.results import (
     Reason,
     Result,
     ViolationRecord,
+    seconds,
+    worst_gaps,
 )
-from onethrone.checker.waits import DutyWait
 
 
 class Findings:
@@ -86,12 +88,12 @@ class Findings:
         finding.leader = leader
         self.append(finding, ("presence", *rests_on))
 
-    def add_wait(
+    def add_miss(
         self,
         kind: ViolationType,
         message: str,
         ops: Iterable[int],
-        wait: DutyWait,
+        wait: GapPiece,
         gray: Collection[dict[str, Any]] = (),
         /,
         *,
@@ -100,19 +102,37 @@ class Findings:
         is_tolerated: bool = False,
         **numbers: float | None,
     ) -> ViolationRecord:
-        """Records and returns a finding for a wait that missed its deadline even in the best case.
+        """Records and returns a finding for a piece of a gap that missed its deadline.
 
         `gray` lists the gray failures during the wait, which a known limit may match. `advice` says what the user can
         change. The other arguments are as for `add` and `append`.
         """
-        finding = self.new(kind, message, ops, wait.duty.hosts, wait.overdue_at, **wait.numbers, **numbers)
-        finding.since, finding.until = wait.since, wait.until
+        finding = self.new_miss(kind, message, ops, wait, **numbers)
         finding.leader, finding.advice = leader, advice
         named = {fault["fault"] for fault in gray}
         finding.faults = [*gray, *(fault for fault in finding.faults if fault["fault"] not in named)]
-        uncertainty = gray_faults.uncertainty_of_limits(finding, self._table.run, wait.worst_case_until)
+        uncertainty = gray_faults.uncertainty_of_limits(finding, self._table.run, wait.worst_case.until)
         self.append(finding, (), uncertainty, is_tolerated=is_tolerated)
         return finding
+
+    def new_miss(
+        self, kind: ViolationType, message: str, ops: Iterable[int], wait: GapPiece, /, **numbers: float | None
+    ) -> ViolationRecord:
+        """Like `new`, but takes the hosts, the times and the sum from a piece of a gap that is overdue."""
+        lengths = {
+            "duration_s": seconds(wait.until - wait.since),
+            "waited_s": seconds(wait.counted.length_ns),
+            "deadline_s": seconds(wait.deadline_ns),
+        }
+        finding = self.new(kind, message, ops, wait.gap.hosts, wait.overdue_at, **{**lengths, **numbers})
+        finding.since, finding.until, finding.gap = wait.since, wait.until, wait.record()
+        return finding
+
+    def add_sums(self, comparison: GapComparison) -> GapComparison:
+        """Records the sums of a comparison's notable gaps, whatever their outcome, and returns the comparison."""
+        if not self._is_harmless:
+            self._result.gaps += comparison.records()
+        return comparison
 
     def new(
         self,
@@ -283,7 +303,7 @@ class Findings:
             untested: Why the run never exercised the guarantee, or None if it did. Ignored if there are findings.
         """
         result = self._result
-        result.stats = stats
+        result.stats, result.gaps = stats, worst_gaps(result.gaps)
         result.tested = bool(self.count or not untested)
         result.inconclusive += reasons
         if untested and not result.tested:

@@ -1,54 +1,60 @@
 """Decides when a single member must accept writes (docs/checking.md, "availability").
 
 If followers forwarded writes to the leader before the first fault, then every member must accept writes again once the
-faults are healed. The `availability` guarantee checks this, and `checker.waits` measures the waits:
+faults are healed. The `availability` guarantee checks this, and `checker.deadlines` compares the gaps:
 
     writes through n2   ok  ok  ok  ok  ok  ok  ok  ok  ok  ok  ok  ok
     writes through n1   ok | killed |   x     x       x       x     ok
-    wait                                |<------------------->|
+    gap                                 |<------------------->|
 
 The rules:
 
 1.  Voters and non-voters are separate roles. A member must accept writes if a follower in its present role did so
     before the first fault. A member that only refused writes at that time, or has never served a client, need not.
-2.  The timer runs from its first failed write to its last, and only while no fault is active, the member has joined a
-    converged group, and most writes through some other server succeed (`checker.recovery`).
-3.  In the best case, the timer restarts wherever nobody tried the member for `RETRY_NS`.
-4.  A member whose writes were still failing when the run ended makes the run inconclusive, even within the deadline.
+2.  A gap lasts from its first failed write to its last, if most writes through some other server succeed meanwhile.
+3.  A member whose writes were still failing when the run ended makes the run inconclusive, even within the deadline.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from itertools import groupby, pairwise
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final
 
 from onethrone.checker import recovery
+from onethrone.checker.deadlines.members import MemberGap
 from onethrone.checker.facts import writes
-from onethrone.checker.facts.fact import Uncertainty
+from onethrone.checker.facts.fact import View
 from onethrone.checker.facts.intervals import ALWAYS, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.results import Reason
-from onethrone.checker.waits import Duty
 
 RETRY_NS: Final = 10_000_000_000
 """The longest pause between two writes through a failing member. Our writers back off for up to 8 s."""
-FEW_TRIES: Final = Reason("few-tries", "clients did not keep writing through it")
-INTERRUPTED: Final = Reason("catching-up", "it had to rejoin, or other writes failed too, during that time")
 
 
-class Refusal(NamedTuple):
-    """Consecutive `failures` of writes through `host` between two faults, and the times at which its timer ran."""
+@dataclass(frozen=True)
+class ForwardingGap(MemberGap):
+    """Consecutive `failures` of writes through one member between two faults."""
 
-    host: str
-    failures: list[writes.Attempt]
-    counted: Intervals
+    idle_reason = Reason("few-tries", "clients did not keep writing through it")
+    failures: list[writes.Attempt] = field(compare=False)
+
+    def due(self, table: Table, view: View) -> Intervals:
+        """Returns when the member certainly or possibly had to accept writes."""
+        return _due(table, self.host, view)
+
+    def idle(self, table: Table) -> Intervals:
+        """Returns the pauses between two writes that are longer than `RETRY_NS`."""
+        pauses = ((_ended_at(table, one), later.invoke.time) for one, later in pairwise(self.failures))
+        return Intervals((since, until) for since, until in pauses if until - since > RETRY_NS)
 
 
 @derived
-def required(table: Table, host: str, before: writes.BeforeFaults) -> Intervals:
+def required(table: Table, host: str, before: writes.BeforeFaults, view: View = "sure") -> Intervals:
     """Returns the times at which a member had to accept writes, because it had rejoined and all faults were healed.
 
     There are none unless members of its kind forwarded writes `before` the faults, and it did not refuse them then.
@@ -61,30 +67,34 @@ def required(table: Table, host: str, before: writes.BeforeFaults) -> Intervals:
         times |= ALWAYS - table.when("voter", "undecided", of=host).may
     if not times:
         return times
-    return (times & recovery.serving(table, host)) - table.when("changing").may
+    return (times & recovery.serving(table, host, view)) - table.when("changing").may
 
 
 @derived
-def refusals(table: Table) -> list[Refusal]:
-    """Returns each series of writes that failed through one member after faults were healed, while others took writes.
-
-    Each has the member, the failed writes, and the times that count toward its deadline. The list is empty if followers
-    did not forward writes to the leader before the first fault.
-    """
-    before = writes.before_faults(table)
-    if not (before.voters_forward or before.others_forward):
-        return []
+def _due(table: Table, host: str, view: View) -> Intervals:
+    """Returns the `required` times at which some server had acknowledged a write within half the deadline."""
     pause_ns = recovery.deadline_ns(table.run) // 2
     working = Intervals((since, until + pause_ns) for since, until in writes.served(table))
-    hosts = [host for host in table.run.ensemble if recovery.has_served(table, host)]
+    return required(table, host, writes.before_faults(table), view) & working
+
+
+@derived
+def gaps(table: Table) -> list[ForwardingGap]:
+    """Returns each series of writes that failed through one member after faults were healed, while others took writes.
+
+    The list is empty if followers did not forward writes to the leader before the first fault.
+    """
+    before, deadline_ns = writes.before_faults(table), recovery.deadline_ns(table.run)
+    if not (before.voters_forward or before.others_forward):
+        return []
     found = []
-    for host in hosts:
-        due = required(table, host, before) & working
-        for span in recovery.healed(table):
-            for failures in _series_of_failures(table, host, due.within(*span)):
+    for host in (host for host in table.run.ensemble if recovery.has_served(table, host)):
+        label = f"without a write through {host}"
+        for span in recovery.healed(table, "may"):
+            for failures in _series_of_failures(table, host, _due(table, host, "may").within(*span)):
                 since, until = failures[0].invoke.time, _ended_at(table, failures[-1])
-                if _others_accept_writes(table, host, since - pause_ns, until):
-                    found.append(Refusal(host, failures, due.within(since, until)))
+                if _others_accept_writes(table, host, since - deadline_ns // 2, until):
+                    found.append(ForwardingGap(frozenset([host]), since, until, deadline_ns, failures, label=label))
     return found
 
 
@@ -120,39 +130,24 @@ def _ended_at(table: Table, failure: writes.Attempt) -> int:
     return min(answer.time, failure.invoke.time + table.run.client_timeout_ns) + 1
 
 
-def duties(table: Table) -> tuple[list[Duty], list[Duty]]:
-    """Returns the periods in which a member kept failing writes that it had to accept, as (best case, worst case)."""
-    best_case, worst_case = [], []
-    for host, failures, counted in refusals(table):
-        pauses = [
-            Uncertainty(FEW_TRIES, ("wait",), _ended_at(table, one), later.invoke.time)
-            for one, later in pairwise(failures)
-            if later.invoke.time - _ended_at(table, one) > RETRY_NS
-        ]
-        best, worst = recovery.duties(table, host, counted, pauses, INTERRUPTED)
-        best_case += best
-        worst_case += worst
-    return best_case, worst_case
-
-
-def unfinished(table: Table) -> Iterator[Refusal]:
+def unfinished(table: Table) -> Iterator[ForwardingGap]:
     """Yields the series of failed writes of each member that was still failing them when the clients stopped writing.
 
     A member that accepted any write after the last fault was healed is left out.
     """
     last_write_at = max((op.time for op in writes.acknowledgements(table)), default=0)
-    for refusal in refusals(table):
-        (first, answer), last = refusal.failures[0], refusal.failures[-1].invoke
+    for gap in gaps(table):
+        (first, answer), last = gap.failures[0], gap.failures[-1].invoke
         if answer and answer.time >= last_write_at:  # stopping the clients aborts the writes that are in progress
             continue
-        if table.run.workload and len(refusal.failures) == 1:  # a client that writes rarely finds its connection dead
+        if table.run.workload and len(gap.failures) == 1:  # a client that writes rarely finds its connection dead
             continue
-        is_final = first.time >= recovery.healed(table).spans[-1][0] and last_write_at - last.time < RETRY_NS
-        if is_final and not _has_recovered(table, refusal.host):
-            yield refusal
+        is_final = first.time >= recovery.healed(table, "may").spans[-1][0] and last_write_at - last.time < RETRY_NS
+        if is_final and not _has_recovered(table, gap.host):
+            yield gap
 
 
 def _has_recovered(table: Table, host: str) -> bool:
     """Returns True if a write through `host` succeeded after the last fault was healed."""
-    healed_at = recovery.healed(table).spans[-1][0]
+    healed_at = recovery.healed(table, "may").spans[-1][0]
     return any(op.server == host and op.time >= healed_at for op in writes.acknowledgements(table))

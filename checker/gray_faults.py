@@ -17,7 +17,6 @@ A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`. The rules:
     (`faults_near_majority`). The run still passes, and its summary begins with the outage.
 2.  It does not cover an outage that continues for more than one deadline after the last such fault has ended. If that
     happens only in the worst case, or if the fault was never verified, the run is inconclusive.
-3.  A history from before known limits existed could not list any. So such a violation only makes it inconclusive.
 
 >>> fault = {"fault": "f1", "f": "flap", "class": "bad link", "links": [["n1", "n2"], ["n2", "n1"]], "role": "leader"}
 >>> describe([fault]), to_toml(limit_of(fault | {"shape": "link"}))
@@ -26,25 +25,24 @@ A *known limit* (`schema.KnownLimit`) is like pytest's `xfail`. The rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
 
+from onethrone.checker.deadlines.comparison import GapPiece
 from onethrone.checker.facts import members, sizes
-from onethrone.checker.facts.conditions import HealthyMajority, conditions
-from onethrone.checker.facts.fact import ON_LINKS, SLOWING, Fact, Uncertainty
+from onethrone.checker.facts.conditions import conditions
+from onethrone.checker.facts.fact import ON_LINKS, SLOWING, Fact
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import KNOWN_LIMIT, Reason, ViolationRecord
 from onethrone.checker.schema import KnownLimit, RunOp
-from onethrone.checker.waits import DutyWait
 
 REMOVED_SERVER = "removed server"
 
-TOO_OLD = Reason("old-history", "this history was recorded before Onethrone checked gray failures")
 MAY_BE_LIMIT = Reason(
     "uncertain", "the outage may be a known limit (it is unclear whether that fault was active the whole time)"
 )
@@ -69,13 +67,7 @@ _ON_HOSTS = {
 """Maps a fault's effect on a host to the `class` of the gray failure."""
 
 
-def uncertainties(table: Table, majority: HealthyMajority, since: int, until: int) -> Iterator[Uncertainty]:
-    """Yields an uncertainty for a gray failure in this span, in ns, if the history predates known limits."""
-    if majority.gray and table.run.known_limits is None:
-        yield Uncertainty(TOO_OLD, ("wait",), since, until)
-
-
-def faults_near_majority(table: Table, wait: DutyWait) -> list[dict[str, Any]]:
+def faults_near_majority(table: Table, wait: GapPiece) -> list[dict[str, Any]]:
     """Returns the gray failures that could disturb the healthy majority before a wait's deadline passed.
 
     The entries have the format of `ViolationRecord.faults`. A removed server that is still running counts too.

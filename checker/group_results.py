@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.impact import to_list
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, ViolationRecord, not_reported
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, ViolationRecord, not_reported, worst_gaps
 
 NAMED_MAX = 5
 """Maximum number of groups that a reason names."""
@@ -110,6 +110,7 @@ def merge(guarantee: str, results: Mapping[str, Result], labels: Mapping[str, st
         unconfirmed=unconfirmed[:VIOLATIONS_MAX],
         needs_proof=any(result.needs_proof for result in results.values()),
         fault_impact=_merge_violations({group: result.fault_impact for group, result in results.items()}, labels),
+        gaps=worst_gaps(gap for result in results.values() for gap in result.gaps),
         dns_outages=dns_outages[:VIOLATIONS_MAX],
     )
 

@@ -5,7 +5,7 @@ violation types, and its sentences. `checker.catalog` lists the modules. Verdict
 `onethrone list` all take what they need from there.
 
 Its `check` is a pure function from the table of facts to a result. It reports through `checker.findings`, and measures
-time with `checker.waits`.
+time with `checker.deadlines`.
 
 An incomplete or inconsistent declaration raises an error when its module is imported. CONTRIBUTING.md, "Add a
 guarantee", has a complete example.

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from onethrone.checker.deadlines.boots import BootGap
+from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.facts import cpu, kubelet
 from onethrone.checker.facts.fact import EFFECTS, Fact
-from onethrone.checker.facts.intervals import FOREVER, Intervals, union
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.kubelet import ContainerRun
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
@@ -189,3 +191,15 @@ def _describe_lost_volumes(table: Table) -> Iterator[str]:
         hosts = join_with_and(sorted({pod.host for pod in emptied}))
         mounts = join_with_and([f"{path} ({volume_type})" for path, volume_type in emptied[0].volumes.items()])
         yield f"{hosts} came back in a new pod with nothing in {mounts}"
+
+
+RULES = (
+    GapRule(
+        name="pod-partitioned",
+        applies_to=BootGap,
+        effect="subtracts",
+        label="while its pod was partitioned",
+        when="On Kubernetes, the pod is partitioned. It may wait for the API server or its peers before it starts.",
+        allowance=lambda table, gap: table.when("drops", of=gap.hosts).sure if table.run.kubernetes else NEVER,
+    ),
+)

@@ -13,18 +13,14 @@ suspect. After a restart, it has `boot_s` to answer its first request (`checker.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import pairwise
 from typing import Final
 
 from onethrone.checker.facts import restarts
 from onethrone.checker.facts.conditions import converged, late_followers
-from onethrone.checker.facts.fact import EFFECTS, Uncertainty
+from onethrone.checker.facts.fact import EFFECTS, View
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.results import Reason
 from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty
 
 DEADLINE_MIN_NS: Final = 10_000_000_000
 """The shortest deadline for serving again. Short timeouts speed up an election, but not the copying of data."""
@@ -36,19 +32,23 @@ def deadline_ns(run: RunOp) -> int:
 
 
 @derived
-def healed(table: Table) -> Intervals:
-    """Returns the times without a fault, from the first fault on. Full recovery counts even if no fault preceded it."""
-    faults, recovering = table.when(*EFFECTS).may, table.phases.where(lambda phase: phase in ("everyone", "end"))
-    return Intervals(faults.gaps(min(faults.first_from(-FOREVER), recovering.first_from(-FOREVER)), FOREVER))
+def healed(table: Table, view: View = "sure") -> Intervals:
+    """Returns the times without a fault, from the first fault on. Full recovery counts even if no fault preceded it.
+
+    In the view "may", a fault that no host ever confirmed counts as healed.
+    """
+    effects, recovering = table.when(*EFFECTS), table.phases.where(lambda phase: phase in ("everyone", "end"))
+    faults = effects.may if view == "sure" else effects.sure | (effects.may & table.when("unanswered").sure)
+    return Intervals(faults.gaps(min(effects.may.first_from(-FOREVER), recovering.first_from(-FOREVER)), FOREVER))
 
 
 @derived
-def serving(table: Table, host: str) -> Intervals:
-    """Returns the times at which a member had to serve clients, because it had rejoined and all faults were healed."""
-    joined = table.when("joined", of=host).sure
+def serving(table: Table, host: str, view: View = "sure") -> Intervals:
+    """Returns when a member certainly or possibly had to serve, because it had rejoined and all faults were healed."""
+    joined = table.when("joined", of=host).seen(view)
     if host in late_followers(table.run):  # `convergence` does not wait for it, so its reads are the only check
         joined = ALWAYS - table.when("absent", "stopped", of=host).may
-    joined &= converged(table, "recorded", "recorded") & healed(table)
+    joined &= converged(table, "recorded", "recorded") & healed(table, view)
     booting = restarts.head_start(table, host, restarts.silent(table, host), deadline_ns(table.run))
     return joined - booting - table.when("no-clients", "outsider", "suspect", "diverged", of=host).may
 
@@ -56,38 +56,3 @@ def serving(table: Table, host: str) -> Intervals:
 def has_served(table: Table, host: str) -> bool:
     """Returns True if a server has served any request of a client. A witness never does."""
     return any(op.server == host and op.type == "ok" for op in table.record.clients)
-
-
-def duties(
-    table: Table,
-    host: str,
-    failing: Intervals,
-    uncertainties: Sequence[Uncertainty],
-    interrupted: Reason,
-    delay_ns: int = 0,
-) -> tuple[list[Duty], list[Duty]]:
-    """Returns the duties for one series of requests that a member failed to serve, as (best case, worst case).
-
-    Args:
-        table: The table of the group that clients use.
-        host: The member.
-        failing: The times between the first and the last request at which the member had to serve. Each gap restarts
-            the timer in the best case, and only pauses it in the worst case.
-        uncertainties: Further times that restart the timer in the best case.
-        interrupted: The reason to give if the gaps make the result uncertain.
-        delay_ns: The time that a delayed replica gets on top of the deadline.
-    """
-    best_case = [
-        Duty(
-            frozenset([host]),
-            *span,
-            deadline_ns(table.run) + delay_ns,
-            uncertainties=uncertainties,
-            depends_on=frozenset(table.hosts("leads", *span)),
-        )
-        for span in failing
-    ]
-    if not best_case:
-        return [], []
-    breaks = [Uncertainty(interrupted, ("wait",), one.until, later.since) for one, later in pairwise(best_case)]
-    return best_case, [best_case[0]._replace(until=best_case[-1].until, paused=ALWAYS - failing, uncertainties=breaks)]

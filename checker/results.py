@@ -6,10 +6,12 @@ codes of violations ("What must hold") and of reasons ("The verdict").
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Literal
 
 import msgspec
 
+from onethrone.checker.gap_record import GapRecord
 from onethrone.checker.levels import Level
 
 Valid = bool | Literal["unknown"]
@@ -95,6 +97,8 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """The name of the setting that did not work, or that asks for this outage."""
     application: str = ""
     """For a finding about one of the user's applications or services, its name."""
+    gap: GapRecord | None = None
+    """For a missed deadline, the sum that leads from the raw gap to this finding."""
 
 
 class SettingResult(msgspec.Struct, frozen=True):
@@ -150,6 +154,8 @@ class Result(msgspec.Struct):
     """The findings that data faults explain. `results.json` lists them at its top level."""
     dns_outages: list[ViolationRecord] = []
     """The outages during DNS faults. `Verdict.dns_outages` has them without duplicates."""
+    gaps: list[GapRecord] = []
+    """The sums for the worst gap, the longest gap, and each gap that is longer than its deadline. Worst first."""
     settings: list[SettingResult] = []
     """For the `settings` guarantee, the outcome of each setting. `results.json` lists them at its top level."""
 
@@ -206,6 +212,11 @@ class Result(msgspec.Struct):
     def violation_count(self) -> int:
         """The number of violations, listed or not."""
         return len(self.violations) + self.more_violations
+
+
+def worst_gaps(gaps: Iterable[GapRecord]) -> list[GapRecord]:
+    """Returns the gaps that a result has room for, worst first."""
+    return sorted(gaps, key=lambda gap: gap.badness, reverse=True)[:VIOLATIONS_MAX]
 
 
 def not_reported(guarantee: str, reason: str) -> Result:

@@ -33,6 +33,7 @@ from onethrone.checker import (
 from onethrone.checker.election_kinds import ElectionKind
 from onethrone.checker.facts import clients, dns, members, services
 from onethrone.checker.facts.table import Table
+from onethrone.checker.gap_record import GapRecord
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
@@ -41,7 +42,16 @@ from onethrone.checker.interface import Guarantee
 from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.loading import load, tabulate
 from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
-from onethrone.checker.results import Reason, Result, SettingResult, Valid, ViolationRecord, not_reported, seconds
+from onethrone.checker.results import (
+    Reason,
+    Result,
+    SettingResult,
+    Valid,
+    ViolationRecord,
+    not_reported,
+    seconds,
+    worst_gaps,
+)
 from onethrone.checker.scenarios import Reach
 from onethrone.checker.schema import OUT_OF_TIME, EarlyStop, InvalidValue
 from onethrone.checker.summary import LongestTimes, Untestable
@@ -159,6 +169,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def longest(self) -> LongestTimes:
         """The longest times without a leader and without an acknowledged write, and the startup time."""
         return LongestTimes.of(self.results)
+
+    @property
+    def gaps(self) -> list[GapRecord]:
+        """The sums for the notable gaps of all guarantees, worst first."""
+        return worst_gaps(gap for result in self.results for gap in result.gaps)
 
     @property
     def without_leader(self) -> tuple[int, int] | None:
@@ -303,7 +318,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
             del plain["fault_impact"], plain["settings"]
-            for name in ("description", "warnings", "noted", "needs_proof", "unconfirmed", "dns_outages"):
+            for name in ("description", "warnings", "noted", "needs_proof", "unconfirmed", "dns_outages", "gaps"):
                 if not plain[name]:
                     del plain[name]
         impact = [impact._asdict() for impact in self.impact]

@@ -1,7 +1,7 @@
 """Decides, while a run is in progress, whether the cluster has recovered from the nemesis's latest step.
 
-The watch builds a table of facts from the recent ops, as if nothing would ever change again, and reads the guarantees'
-best-case waits from it (docs/schedules.md, "Conditions"). It only decides when the nemesis stops waiting. The verdict
+The watch builds a table of facts from the recent ops, as if nothing would ever change again, and reads the open gaps
+from it (docs/schedules.md, "Conditions"). It only decides when the nemesis stops waiting. The verdict
 comes later, from the whole history.
 
 The nemesis keeps waiting while a deadline is running in any group:
@@ -53,23 +53,27 @@ Example: the leader is isolated at 0 s, `detect_s` is 1.5 s, and the step-down d
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.application_watch import ApplicationWatch
+from onethrone.checker.deadlines import leaders, step_downs, writes
+from onethrone.checker.deadlines.boots import boots
+from onethrone.checker.deadlines.comparison import compare
+from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts import dns, kubelet, pod_startup, replicas, restarts, voter_counts
 from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.guarantees import availability, convergence, service_recovery, stepping_down
+from onethrone.checker.guarantees import availability, convergence, service_recovery
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
 from onethrone.checker.live_table import LiveTable
 from onethrone.checker.schema import RunOp
 from onethrone.checker.stuck_members import StuckMembers, has_leader
-from onethrone.checker.waits import Duty, DutyWait, best_case_waits
 
 CONVERGED: Final = "converged"
 DEADLINE_PASSED: Final = "bound"
@@ -214,11 +218,11 @@ class Watch(ABC):
         if self._has_waited_too_long(run, live.step_at, now_ns):
             return False
         late = [
-            (group, duty)
-            for group, duty, fast_ns in self._open_duties(run, now_ns)
-            if has_missed(group, duty._replace(deadline_ns=fast_ns), now_ns)
+            (group, gap)
+            for group, gap, fast_ns in self._open_gaps(run, now_ns)
+            if has_missed(group, gap, fast_ns, now_ns)
         ]
-        if any(has_time_left(group, duty, now_ns) for group, duty in late):
+        if any(has_time_left(group, gap, now_ns) for group, gap in late):
             return True
         for group, _ in late:
             self._stuck.give_up(group)
@@ -252,8 +256,8 @@ class Watch(ABC):
         """Applies the subclass's rules, and returns `CONVERGED`, `DEADLINE_PASSED`, or "" to keep waiting."""
 
     @abstractmethod
-    def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
-        """Returns (table, duty, shortened deadline in ns) for each enforced duty that is not met right now."""
+    def _open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
+        """Returns (table, gap, shortened deadline in ns) for each open gap that has an enforced deadline."""
 
     @abstractmethod
     def _longest_wait_ns(self, run: RunOp) -> float:
@@ -290,21 +294,21 @@ class ConvergenceWatch(Watch):
             more_ns += service_recovery.longest_wait_ns(self._live.table)
         return longest_wait_ns(run) + more_ns
 
-    def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
-        """Returns (table, duty, shortened deadline in ns) for each unmet duty to elect, step down or accept writes."""
+    def _open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
+        """Returns (table, gap, shortened deadline in ns) for each election, step-down or write that is due."""
         live = self._live
         # After a failed write, a client may back off for as long as `availability` allows.
         tried_at = max(live.tried_at.values(), default=-FOREVER)
-        pause_ns = availability.longest_pause_ns(run) if tried_at > live.written_at else run.client_timeout_ns
+        pause_ns = writes.longest_pause_ns(run) if tried_at > live.written_at else run.client_timeout_ns
         is_trying = now_ns - tried_at <= run.client_timeout_ns + pause_ns
-        duties = [
+        gaps = [
             (group, *pair)
             for group in live.table.groups.values()
-            for pair in _duties(group, not self._is_in_vain(run, group, now_ns))
+            for pair in _role_gaps(group, not self._is_in_vain(run, group, now_ns))
         ]
-        if is_trying and live.written_at > -FOREVER and (duty := self._duty_to_write()):
-            duties.append((live.table.written, duty, availability.deadline_ns(run.at_fast_deadlines())))
-        return duties
+        if is_trying and live.written_at > -FOREVER and (gap := self._write_gap()):
+            gaps.append((live.table.written, gap, writes.deadline_ns(run.at_fast_deadlines())))
+        return gaps
 
     def _is_in_vain(self, run: RunOp, group: Table, now_ns: int) -> bool:
         """Returns True if the run should stop waiting for this group, because it is known not to converge.
@@ -361,21 +365,21 @@ class ConvergenceWatch(Watch):
         if unanswered or (is_changing and now_ns - live.step_at < PAST_DEADLINE * run.convergence_ns):
             return ""
         stuck = [group for group in groups if self._is_in_vain(run, group, now_ns)]
-        duties = [(group, duty) for group in groups for duty, _ in _duties(group, group not in stuck)]
-        if (duty := self._duty_to_write()) and self._owes_write(run, duty, now_ns):
-            duties.append((table.written, duty))
+        gaps = [(group, gap) for group in groups for gap, _ in _role_gaps(group, group not in stuck)]
+        if (gap := self._write_gap()) and self._owes_write(run, now_ns):
+            gaps.append((table.written, gap))
         boot_ns = round(PAST_DEADLINE * run.boot_deadline_ns)
         boots = [boot.after(boot_ns) for group in stuck for boot in _boots(group, self._stuck.of(group))]
         groups = [group for group in groups if group not in stuck]
         boots += [boot.after(boot_ns) for group in groups for boot in _boots(group, NOBODY)]
         is_joining = now_ns < max([self._replicas_settle_at(), *boots])
         may_be_cured = now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and not all(map(has_leader, stuck))
-        if is_joining or may_be_cured or any(has_time_left(group, duty, now_ns) for group, duty in duties):
+        if is_joining or may_be_cured or any(has_time_left(group, gap, now_ns) for group, gap in gaps):
             return ""
         if self._has_stayed_stable(groups, now_ns):
-            if not duties and self._awaits_members(run, now_ns):
+            if not gaps and self._awaits_members(run, now_ns):
                 return ""
-            return DEADLINE_PASSED if duties or boots or is_changing or stuck else CONVERGED
+            return DEADLINE_PASSED if gaps or boots or is_changing or stuck else CONVERGED
         return self._outcome_while_unstable(run, groups, now_ns)
 
     def _outcome_while_unstable(self, run: RunOp, groups: list[Table], now_ns: int) -> str:
@@ -385,7 +389,7 @@ class ConvergenceWatch(Watch):
         quiet_ns = now_ns - max([live.step_at, *map(_booted_at, groups)])
         deadlines = run if is_enforced else run.at_fast_deadlines()
         deadline_ns = max(
-            convergence.deadline_ns(deadlines, certain_majority(group).at(LAST)) for group in groups or [table]
+            leaders.deadline_ns(deadlines, certain_majority(group).at(LAST)) for group in groups or [table]
         )
         if quiet_ns >= round(PAST_DEADLINE * deadline_ns):
             self._stayed_leaderless = True
@@ -435,8 +439,8 @@ class ConvergenceWatch(Watch):
             is_tried = now_ns - live.tried_at.get(host, -FOREVER) <= forwarding.RETRY_NS + run.client_timeout_ns
             if not is_tried or live.written_through.get(host, -FOREVER) >= self._changed_at():
                 continue
-            duty = Duty(frozenset([host]), max(live.step_at, live.joined_at), FOREVER, _forwarding_wait_ns(run))
-            if LAST in forwarding.required(table, host, live.before_faults) and has_time_left(table, duty, now_ns):
+            gap = Gap(frozenset([host]), max(live.step_at, live.joined_at), FOREVER, _forwarding_wait_ns(run))
+            if LAST in forwarding.required(table, host, live.before_faults) and has_time_left(table, gap, now_ns):
                 return True
         return False
 
@@ -458,76 +462,82 @@ class ConvergenceWatch(Watch):
         is_between_faults = LAST not in table.when(*EFFECTS).may and self._live.phase not in RECOVERY_PHASES
         return is_between_faults or (self._stayed_leaderless and not self._live.tried_at)
 
-    def _duty_to_write(self) -> Duty | None:
-        """Returns the current duty of a majority with a leader to acknowledge a write, or None if there is none.
-
-        The duty's `met` is taken from the latest write, which the cached table may not contain.
-        """
+    def _write_gap(self) -> Gap | None:
+        """Returns the open gap since the latest write, which the cached table may lack, or None if no write is due."""
         live = self._live
-        if not live.tried_at or (duty := _duty_to_serve(live.table.written)) is None:
+        if not live.tried_at or (gap := _writable_period(live.table.written)) is None:
             return None
-        return duty._replace(met=Intervals([(-FOREVER, live.written_at)]))
+        return replace(gap, since=max(gap.since, live.written_at))
 
-    def _owes_write(self, run: RunOp, duty: Duty, now_ns: int) -> bool:
+    def _owes_write(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if the wait must continue until the cluster acknowledges another write.
 
-        In a recovery phase, a recent write is required. Otherwise one write since the duty began is enough, and it is
+        In a recovery phase, a recent write is required. Otherwise one write by this majority is enough, and it is
         only required if a client has tried a server that must serve.
         """
         live = self._live
+        if (period := _writable_period(live.table.written)) is None:
+            return False
         if run.workload and max(live.tried_at.values()) <= live.written_at:  # it may not write again for long
             return False
         if live.phase in RECOVERY_PHASES:
-            return live.written_at < max(duty.since, now_ns - availability.recent_ns(run) // 2)
-        tried = (server for server, time in live.tried_at.items() if time >= max(duty.since, live.written_at))
-        return -FOREVER < live.written_at < duty.since + IN_FLIGHT_NS and any(
-            availability.must_serve(live.table.written, server, LAST) for server in tried
+            return live.written_at < max(period.since, now_ns - availability.recent_ns(run) // 2)
+        tried = (server for server, time in live.tried_at.items() if time >= max(period.since, live.written_at))
+        return -FOREVER < live.written_at < period.since + IN_FLIGHT_NS and any(
+            writes.must_serve(live.table.written, server, LAST) for server in tried
         )
 
 
 # ---- what the table says about the present ---------------------------------------------------------------------------
 
 
-def _open_waits(table: Table, duty: Duty, now_ns: int) -> Iterator[DutyWait]:
-    """Yields the best-case waits since the duty was last met, or nothing if it is met now."""
-    for since, until in duty.met.gaps(duty.since, duty.until)[-1:]:
-        if until == FOREVER:
-            yield from best_case_waits(table, duty._replace(since=since), now_ns)
+def has_missed(table: Table, gap: Gap, deadline_ns: int, now_ns: int) -> bool:
+    """Returns True if an open gap has certainly missed this deadline by `now_ns`."""
+    if now_ns - gap.since <= deadline_ns:  # a run asks many times a second
+        return False
+    return bool(compare(table, [replace(gap, until=now_ns, deadline_ns=deadline_ns)]).missed)
 
 
-def has_missed(table: Table, duty: Duty, now_ns: int) -> bool:
-    """Returns True if a duty is not met now, and its deadline passed before `now_ns`."""
-    return any(wait.overdue_at < now_ns for wait in _open_waits(table, duty, now_ns))
-
-
-def has_time_left(table: Table, duty: Duty, now_ns: int) -> bool:
-    """Returns True unless a duty that is not met now has exceeded 4/3 of its deadline by `now_ns`."""
-    return not has_missed(table, duty._replace(deadline_ns=round(PAST_DEADLINE * duty.deadline_ns)), now_ns)
+def has_time_left(table: Table, gap: Gap, now_ns: int) -> bool:
+    """Returns True unless an open gap has exceeded 4/3 of its deadline by `now_ns`."""
+    return not has_missed(table, gap, round(PAST_DEADLINE * gap.deadline_ns), now_ns)
 
 
 @derived
-def _duties(table: Table, must_elect: bool) -> list[tuple[Duty, int]]:
-    """Returns each enforced duty to elect or step down that is not met now, with its shortened deadline in ns.
+def _role_gaps(table: Table, must_elect: bool) -> list[tuple[Gap, int]]:
+    """Returns each enforced gap that waits for an election or a step-down now, with its shortened deadline in ns.
 
-    The duties' own uncertainties are dropped, so that evidence against the servers' logs cannot prolong a wait.
-    Without `must_elect`, only the duties to step down are returned.
+    These are plain gaps from the last restart of the timer, so that evidence against the logs cannot prolong a wait.
+    Without `must_elect`, only the step-downs are returned.
     """
-    run, fast, duties = table.run, table.run.at_fast_deadlines(), []
-    if must_elect and "convergence" not in run.unchecked:
-        duties += [(duty, fast.convergence_ns) for duty in convergence.best_case_duties(table)]
+    run, fast, gaps = table.run, table.run.at_fast_deadlines(), []
+    if must_elect and "convergence" not in run.unchecked and (gap := _open_election(table)):
+        gaps.append((gap, fast.convergence_ns))
     if "stepping-down" not in run.unchecked:
-        duties += [(duty, fast.stepping_down_ns) for duty in stepping_down.best_case_duties(table)]
-    return [
-        (duty._replace(uncertainties=()), ns) for duty, ns in duties if duty.until == FOREVER and LAST not in duty.met
-    ]
+        for host in table.hosts("established", LAST):
+            for span in step_downs.due(table, host, "sure").overlapping(LAST, FOREVER):
+                gaps.append((Gap(frozenset([host]), *span, run.stepping_down_ns), fast.stepping_down_ns))
+    return gaps
+
+
+def _open_election(table: Table) -> Gap | None:
+    """Returns the open gap in which the current healthy majority has no leader, or None if there is none."""
+    majorities, led = certain_majority(table), leaders.lasting(table, "sure", "may")
+    majority = majorities.at(LAST)
+    if majority is None or LAST in led or not table.started_at <= LAST < table.stopping_at:
+        return None
+    since, _ = led.gaps(max(table.started_at, majorities.times[-1]), FOREVER)[-1]
+    paused_ns = leaders.brief(table, "sure", "may").within(since, FOREVER).length_ns
+    return Gap(majority.hosts, since + paused_ns, FOREVER, leaders.deadline_ns(table.run, majority))
 
 
 @derived
-def _duty_to_serve(table: Table) -> Duty | None:
-    """Returns the group's ongoing duty to acknowledge writes, or None if it has no leader or no such duty."""
+def _writable_period(table: Table) -> Gap | None:
+    """Returns the ongoing period in which a group with a leader has to acknowledge writes, or None."""
     if "availability" in table.run.unchecked or not has_leader(table):
         return None
-    return next((duty for _, duty in availability.certain_duties(table) if duty.until == FOREVER), None)
+    periods = writes.writable_periods(table, certain_majority(table))
+    return next((period for period in periods if period.until == FOREVER), None)
 
 
 @derived
@@ -551,7 +561,7 @@ def _boots(table: Table, ignored: Hosts) -> list[Intervals]:
     if "convergence" in table.run.unchecked:
         return []
     hosts = [host for host in table.hosts("booting", LAST) if table.group is None or host in table.run.voters]
-    times = [boot for host in hosts if host not in ignored for boot in convergence.boots(table, host)]
+    times = [boot.counted for host in hosts if host not in ignored for boot in boots(table, host)]
     for host in set(table.hosts("recovering", LAST)) - ignored:
         repairs = Intervals((op.time, op.time + 1) for op in table.by_host("repaired")[host])
         free = table.when("recovering", of=host).may - table.when(*EFFECTS).may - repairs
@@ -580,7 +590,7 @@ def replicas_settle_at(table: Table, must_be_eligible: bool, stuck: Hosts) -> in
 def _booted_at(table: Table) -> int:
     """Returns when a server last finished booting, rejoining or recovering its data, in ns, or 0 if none has."""
     ends = [until for _, extent in table.rows("booting", "recovering") for _, until in extent.recorded]
-    ends += [until for host in convergence.head_starts(table) for _, until in restarts.rejoining(table, host)]
+    ends += [until for host in leaders.head_starts(table) for _, until in restarts.rejoining(table, host)]
     return max((until for until in ends if until < FOREVER), default=0)
 
 

@@ -40,7 +40,7 @@ Hosts = frozenset[str]
 NOBODY: Final[Hosts] = frozenset()
 
 MEMBERSHIP: Final = ("voter", "undecided", "joining", "removed")
-KINDS: Final = (*IMPAIRING, *ON_LINKS, *MEMBERSHIP, "stopped", "crashed", "recovering", "stalled")
+KINDS: Final = (*IMPAIRING, *ON_LINKS, *MEMBERSHIP, "stopped", "crashed", "recovering")
 """The kinds of facts that the conditions depend on."""
 UNSIZED: Final = ("degraded", "clock", "disk")
 """The fault effects for which a history from before version 0.4 does not say whether they were minor."""
@@ -214,7 +214,7 @@ class Conditions:
     def has_converged(self, parties: Iterable[Party]) -> bool:
         """Returns True if the healthy majority agrees on one of its members as leader.
 
-        A stalled or undecided member need not follow, nor need one of the `late_followers`. During a gray failure, or
+        An undecided member need not follow, nor need one of the `late_followers`. During a gray failure, or
         without a healthy majority, any running leader with a quorum is enough.
         """
         majority = self.majority
@@ -222,10 +222,8 @@ class Conditions:
             if majority is None or majority.gray:
                 if leader not in self.stopped and self.has_quorum(leader, hosts):
                     return True
-            elif leader in majority.hosts:
-                missing = majority.hosts - majority.undecided - hosts - self.rules.late_followers
-                if not missing or (missing <= self.hosts("stalled") and self.has_quorum(leader, hosts)):
-                    return True
+            elif leader in majority.hosts and majority.hosts - majority.undecided - self.rules.late_followers <= hosts:
+                return True
         return False
 
 

@@ -11,7 +11,7 @@ The rules:
 
 1.  A restarted server is *rejoining* until it first leads, or follows a server that leads.
 2.  A guarantee gives it a *head start*, so that the guarantee's own deadline cannot pass before `boot_s` has. Time in
-    which a fault affects its host, or the host is short of CPU time, does not use up the head start.
+    which a fault affects its host does not use up the head start.
 3.  A restarted server without a role is still `booting` while its port refuses connections, provided that this ends
     within `boot_s`. Nobody can count on its vote until then. This only applies if its state is read from a log.
 """
@@ -109,4 +109,4 @@ def silent(table: Table, host: str) -> Intervals:
 
 def _boot_time(table: Table, host: str, since: int) -> Intervals:
     """Returns the times from `since` on at which nothing kept a host's server from booting at its normal speed."""
-    return Intervals(table.when(*ON_HOSTS, "starved", of=host).may.gaps(since, FOREVER))
+    return Intervals(table.when(*ON_HOSTS, of=host).may.gaps(since, FOREVER))

@@ -1,10 +1,10 @@
 """Guarantee `application-recovery`: an application works again soon after the cluster does.
 
-`checker.facts.outages` finds the outages of each application, and `checker.application` times them. For the user's
+`checker.facts.outages` finds the outages of each application, and `checker.application_gaps` times them. For the user's
 applications, each outage is at most one of the first two findings:
 
-    did-not-reconnect       a strict timer ran out, and the application did not recover while it was running
-    slow-reconnect          any timer ran out. This is a warning
+    did-not-reconnect       a piece of the `ReconnectGap` missed the deadline, and the outage outlasted that piece
+    slow-reconnect          it missed the deadline in any other way. This is a warning
     application-downtime    one failover cost more than `max_downtime_s`
     application-exited      it exited, and was not restarted
     application-restarted   it exited, and its restart policy restarted it. This is a warning
@@ -15,7 +15,7 @@ The rules:
 2.  A run that ends before an application has either recovered or failed is inconclusive. So is a run in which it
     never worked.
 3.  `max_downtime_s` does not count the time in which faults left no healthy majority, or affected the route.
-4.  The automatic client fails whenever its strict timer runs out. It is slow if other clients could write for a whole
+4.  The automatic client fails whenever it misses its deadline. It is slow if other clients could write for a whole
     failover deadline while it could not. If none of its writes is ever acknowledged, the run is inconclusive.
 5.  The automatic client's findings are warnings if `availability` is not enforced, or if the harness only inferred that
     the port is a proxy for the primary.
@@ -29,10 +29,11 @@ from typing import Final
 from onethrone.checker import application as rules
 from onethrone.checker import application_causes, cluster_share, marked_leaders
 from onethrone.checker.application import TestedApplication
+from onethrone.checker.application_gaps import DowntimeGap, ProxyGap, ReconnectGap, RecoveryGap, SlowProxyGap
+from onethrone.checker.deadlines.comparison import GapComparison, GapPiece, compare
 from onethrone.checker.facts import applications, outages, writes
-from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, expected_majority, leaders
-from onethrone.checker.facts.fact import Uncertainty, View
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, StepFunction, union
+from onethrone.checker.facts.conditions import leaders
+from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.outages import Outage
 from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
@@ -41,11 +42,9 @@ from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, seconds
-from onethrone.checker.waits import Duty, DutyWait, measure
 from onethrone.checker.wording import Phrases
 
 ERROR_CHARS: Final = 200
-INTERRUPTED: Final = Reason("uncertain", "faults came too often to give the application enough uninterrupted time")
 
 
 def check(table: Table) -> Result:
@@ -78,33 +77,26 @@ def _check_outages(table: Table, findings: Findings, application: TestedApplicat
     observed_until = final_exit.time if final_exit else rules.observed_until(table, application)
     has_failed = final_exit is not None
     for outage in rules.outages_of(table, application):
-        overall, strict = rules.timers(table, application, outage, rules.accepting_writes(table), observed_until)
-        waits = measure(table, strict, strict)
+        facts = (table, application, outage, rules.accepting_writes(table), observed_until)
+        waits = compare(table, [ReconnectGap.of(*facts)])
         down_until = outage.until
         if table.record.known_until is not None:  # in a run in progress, it may yet recover while a timer is running
             down_until = min(down_until, observed_until, table.checked_until)
-        if stuck := [wait for wait in waits.overdue if wait.duty.until < down_until]:
+        if stuck := [wait for wait in waits.missed if wait.worst_case.until < down_until]:
             has_failed = True
+            findings.add_sums(waits)
             _add_missed_deadline(table, findings, DID_NOT_RECONNECT, application, outage, stuck[0])
             continue
-        in_all = measure(table, [overall], [overall])
-        if slow := [*waits.overdue, *in_all.overdue]:
+        in_all = findings.add_sums(compare(table, [RecoveryGap.of(*facts)]))
+        if slow := [*waits.missed, *in_all.missed]:
             _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, slow[0])
         elif in_all.unclear:
             _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, *in_all.unclear[0])
-        reasons += [_undecided(application, wait, why) for wait, why in waits.unclear if wait.until < outage.until]
+        unfinished = [(wait, why) for wait, why in waits.unclear if wait.until < outage.until]
+        reasons += GapComparison(unclear=unfinished).reasons("was down", application.via)
     if not (has_failed or reasons):
         reasons += _why_unfinished(table, application)
     return [] if has_failed else reasons
-
-
-def _undecided(application: TestedApplication, wait: DutyWait, why: Reason) -> Reason:
-    """Returns the inconclusive reason for a wait that only possibly missed its deadline."""
-    message = (
-        f"{application.via} was down for {wait.describe_length()} starting at {seconds(wait.since)} s "
-        f"(deadline {seconds(wait.deadline_ns)} s), but {why.message}"
-    )
-    return Reason(why.code, message, why.servers, time=wait.since + wait.deadline_ns)
 
 
 def _why_unfinished(table: Table, application: TestedApplication) -> Iterator[Reason]:
@@ -128,7 +120,7 @@ def _add_missed_deadline(
     kind: ViolationType,
     application: TestedApplication,
     outage: Outage,
-    wait: DutyWait,
+    wait: GapPiece,
     uncertainty: Reason | None = None,
 ) -> None:
     """Adds a finding for a whole outage, in which `wait` missed its deadline. With `uncertainty`, it is unproven."""
@@ -154,6 +146,7 @@ def _add_missed_deadline(
     finding = _new_finding(findings, kind, message, _proof(requests), wait.overdue_at, (outage.since, until))
     finding.application, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
     finding.numbers |= numbers
+    finding.gap = wait.record()
     finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
     if outage.is_over:
         finding.numbers["recovered_s"] = seconds(until - outage.since)
@@ -169,13 +162,13 @@ def _add_missed_deadline(
     findings.append(finding, (), uncertainty)
 
 
-def _requests_during(outage: Outage, wait: DutyWait) -> Sequence[Attempt]:
+def _requests_during(outage: Outage, wait: GapPiece) -> Sequence[Attempt]:
     """Returns the requests of an outage that were sent while a wait's timer ran, or else the last one before."""
     counted = [request for request in outage.requests if request.invoke.time in wait.counted]
     return counted or [request for request in outage.requests if request.invoke.time < wait.until][-1:]
 
 
-def _describe_situation(table: Table, outage: Outage, wait: DutyWait) -> str:
+def _describe_situation(table: Table, outage: Outage, wait: GapPiece) -> str:
     """Returns a clause such as "n2 accepted writes, and the old primary n1 refused connections"."""
     time, word = wait.overdue_at, table.run.words.leader
     serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'the cluster'} accepted writes"
@@ -233,44 +226,24 @@ def _check_downtime_limit(table: Table, findings: Findings, application: TestedA
     """Adds a finding for each failover that cost more than `max_downtime_s`. Returns the uncertain ones as reasons."""
     if (limit_s := table.run.applications[application.via].max_downtime_s) is None:
         return []
-    best_case = ALWAYS - _possible(table, application, certain_majority(table), "may")
-    worst_case = ALWAYS - _possible(table, application, expected_majority(table, "sure"), "sure")
-    own, reasons = frozenset([application.host]), []
+    reasons, label = [], f"in which {application.via} was down in one failover"
     for outage in rules.outages_of(table, application):
         until = min(outage.until, rules.observed_until(table, application))
-        pauses = list(rules.unobserved(application, outage, until))
         for span in cluster_share.failovers(table, outage.since, until):
             hosts = frozenset(table.run.ensemble) - rules.old_leaders(table, *span)
-            duty = Duty(hosts, *span, round(limit_s * 1e9), paused=best_case, uncertainties=pauses, depends_on=own)
-            waits = measure(table, [duty], [duty._replace(paused=worst_case)])
-            for wait in waits.overdue[:1]:
+            gap = DowntimeGap(hosts, *span, round(limit_s * 1e9), application, outage, label=label)
+            waits = findings.add_sums(compare(table, [gap]))
+            for wait in waits.missed[:1]:
                 _add_long_downtime(table, findings, application, outage, wait)
-            reasons += [_undecided(application, wait, why) for wait, why in waits.unclear]
+            reasons += waits.reasons("was down", application.via)
     return reasons
 
 
-def _possible(
-    table: Table, application: TestedApplication, majorities: StepFunction[HealthyMajority | None], view: View
-) -> Intervals:
-    """Returns the times at which the faults allowed an application to work.
-
-    That takes a healthy, writable majority in `majorities`, and no fault on the route to it. `view` selects whether
-    possible faults on the route count, or only certain ones.
-    """
-    parts = []
-    for since, until, majority in majorities:
-        if majority and not (majority.is_read_only or majority.is_gray):
-            for start, end, leading in leaders(table).within(since, until):
-                leader = min(leading & majority.hosts, default="")
-                parts.append(Intervals(rules.route_affected(table, application, leader).seen(view).gaps(start, end)))
-    return union(parts)
-
-
 def _add_long_downtime(
-    table: Table, findings: Findings, application: TestedApplication, outage: Outage, wait: DutyWait
+    table: Table, findings: Findings, application: TestedApplication, outage: Outage, wait: GapPiece
 ) -> None:
     """Adds a finding that an application's downtime exceeded `max_downtime_s` in the failover that `wait` covers."""
-    name, span = application.via, (wait.duty.since, wait.duty.until)
+    name, span = application.via, wait.whole.span
     cluster_ns = cluster_share.cluster_recovered_at(table, *span) - span[0]
     limit_s = table.run.applications[name].max_downtime_s or 0
     requests = [request for request in outage.requests if request.invoke.time < span[1]]
@@ -279,7 +252,7 @@ def _add_long_downtime(
         f"; the cluster's share was {_format(cluster_ns)}{_describe_error(requests, 'it got')}"
     )
     finding = _new_finding(findings, LONG_DOWNTIME, message, _proof(requests), wait.overdue_at, span)
-    finding.application = name
+    finding.application, finding.gap = name, wait.record()
     finding.numbers |= {"limit_s": limit_s, "cluster_s": seconds(cluster_ns)}
     if outage.is_over:
         finding.numbers["recovered_s"] = finding.numbers["duration_s"]
@@ -302,19 +275,17 @@ def _check_automatic_client(table: Table, findings: Findings, client: TestedAppl
     if not any(op.via for op in writes.acknowledgements(table)):
         return _check_never_served(table, findings, advice) if is_enforced and writes.served(table) else []
     accepting, is_tolerated = rules.accepting_writes(table), bool(advice) or not is_enforced
-    timers = [rules.timers(table, client, outage, accepting, FOREVER) for outage in rules.outages_of(table, client)]
-    interrupted = Uncertainty(INTERRUPTED, ("wait",))
-    worst_case = [one.overall._replace(uncertainties=[*one.overall.uncertainties, interrupted]) for one in timers]
-    waits = measure(table, [duty for one in timers for duty in one.strict], worst_case)
-    for wait in waits.overdue:
+    gaps = [ProxyGap.of(table, client, outage, accepting, FOREVER) for outage in rules.outages_of(table, client)]
+    waits = findings.add_sums(compare(table, gaps))
+    for wait in waits.missed:
         attempts = rules.automatic_attempts(table, wait.since, wait.until)
         message = (
             f"no write through {client.via} succeeded for {wait.describe_length()} ({wait.describe_deadline()}), "
             f"although {join_with_and(sorted(leaders(table).at(wait.since)))} was accepting writes "
             f"and no fault affected that route{_describe_error(attempts)}"
         )
-        findings.add_wait(DID_NOT_RECONNECT, message, _proof(attempts), wait, advice=advice, is_tolerated=is_tolerated)
-    if not waits.overdue:
+        findings.add_miss(DID_NOT_RECONNECT, message, _proof(attempts), wait, advice=advice, is_tolerated=is_tolerated)
+    if not waits.missed:
         _check_slow_reconnects(table, findings, advice)
     if not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=is_tolerated):
         return []
@@ -360,10 +331,14 @@ def _check_slow_reconnects(table: Table, findings: Findings, advice_on_guess: st
     An outage is long if other clients could write for more than a failover deadline of it. `advice_on_guess` replaces
     the default advice unless it is empty.
     """
-    served, leader = writes.served(table), table.run.words.leader
+    leader, label = table.run.words.leader, "in which the application could not write"
     for since, until in writes.waits_of_application(table):
-        if served.within(since, until).length_ns <= table.run.convergence_ns:
+        if until - since <= table.run.convergence_ns:  # there is one span for each write
             continue
+        waits = compare(table, [SlowProxyGap(frozenset(), since, until, table.run.convergence_ns, label=label)])
+        if not findings.add_sums(waits).overdue:
+            continue
+        wait, uncertainty = next(iter(waits.overdue.items()))
         attempts = rules.automatic_attempts(table, since, until)
         message = (
             f"the application could not write for {_format(until - since)}, "
@@ -371,7 +346,8 @@ def _check_slow_reconnects(table: Table, findings: Findings, advice_on_guess: st
         )
         finding = _new_finding(findings, SLOW_RECONNECT, message, _proof(attempts), since, (since, until))
         finding.advice = advice_on_guess or f"Check how the application finds the {leader}"
-        findings.append(finding, ["presence"])
+        finding.gap = wait.record()
+        findings.append(finding, ["presence"], uncertainty)
 
 
 # ---- in words --------------------------------------------------------------------------------------------------------

@@ -1,25 +1,20 @@
 """Guarantee `catch-up`: once faults are healed, each member that served reads before serves up-to-date reads again.
 
 A replica can follow its leader and yet never apply another entry. Only its clients notice that (docs/checking.md,
-"catch-up"). `checker.waits` measures a duty for each member:
-
-    applies   while all faults so far are healed, and the member has joined a converged group (`checker.recovery`)
-    is met    by a successful final read, or by a read that finds the last value written before its first miss, or
-              a later value. If the member misses a read after that, a new duty begins
+"catch-up"). A gap lasts from a member's first miss to its last, while all faults so far are healed. It ends with a
+successful final read, or with a read that finds the last value written before the first miss, or a later value.
 
     reads of n2     ok  ok |  x  x  x  x  x  x      x  x  x  x  x  x
     values listed          |        10 10 40        40 40 40 40 40 40
-    worst case    healed ->|  |<------------------------------------>|
-    best case              |              |<------------------------>|
+    gap           healed ->|  |<------------------------------------>|
+    catching-up               |-----------|
 
 The rules:
 
 1.  A *miss* is a failed read or connection, or a read that did not find a value older than the clients' timeout. A
     final read with missing values is left to `durability`. If that is not checked, or checks only the primary, the read
     is a miss as long as the leader has those values. A write that the primary has lost cannot be missed.
-2.  The timer runs from the first miss to the last. In the best case it restarts where clients stopped asking, and when
-    the member visibly makes progress: it lists more values than before, or finds a value as new as one that it had
-    missed. In the worst case, it only pauses while the duty does not apply.
+2.  A member visibly makes progress if it lists more values than before, or finds a value as new as one that it missed.
 3.  A member that has not caught up by its last final read makes the run inconclusive, even within the deadline.
 4.  With `leader_reads`, a member need not serve reads unless the history shows that followers do. It may also refuse
     its final read if exactly one server answered, and it has no other miss.
@@ -32,24 +27,24 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
 from onethrone.checker import failover_cost, recovery, undeclared_roles
+from onethrone.checker.deadlines.comparison import GapPiece, compare
+from onethrone.checker.deadlines.interface import GapRule
+from onethrone.checker.deadlines.members import MemberGap
 from onethrone.checker.facts import clients, values, writes
-from onethrone.checker.facts.fact import Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.results import Reason, Result, not_reported, seconds
-from onethrone.checker.waits import DutyWait, WaitMeasurement, measure
 
 GAINING: Final = Reason("catching-up", "it was visibly still catching up")
-INTERRUPTED: Final = Reason("catching-up", "it had to rejoin or a new leader was elected during that time")
-FEW_READS: Final = Reason("catching-up", "clients did not keep reading from it")
 
 
 class Miss(NamedTuple):
@@ -59,47 +54,48 @@ class Miss(NamedTuple):
     answer: Op
 
 
-class Backlog(NamedTuple):
-    """The requests that a member missed in a row, and when it caught up (`FOREVER` if not before the next fault)."""
+@dataclass(frozen=True)
+class ReadGap(MemberGap):
+    """The requests that a member missed in a row."""
 
-    misses: list[Miss]
-    met_at: int
+    title = "`catch-up`"
+    idle_reason = Reason("catching-up", "clients did not keep reading from it")
+    misses: list[Miss] = field(compare=False)
+    has_caught_up: bool
+    """Whether the member caught up before the next fault."""
+
+    def idle(self, table: Table) -> Intervals:
+        """Returns the pauses of more than half the deadline. A final read from another server is not a pause."""
+        requests = [*self.misses, *(Miss(read.invoke, read.answer) for read in values.final_reads(table.root))]
+        asking = Intervals((request.invoke.time, _waited_until(table, request) + 1) for request in requests)
+        return Intervals(
+            span for span in asking.gaps(self.since, FOREVER) if 2 * (span[1] - span[0]) > self.deadline_ns
+        )
 
 
 def check(table: Table) -> Result:
     """Checks that each member served up-to-date reads within the deadline whenever all faults were healed."""
     if not values.read_at_the_end(table):
         return not_reported(GUARANTEE.name, "no final read succeeded")
-    findings, reasons, longest_s = Findings(table, GUARANTEE.name), [], 0.0
-    for host in table.run.ensemble:
-        for misses, met_at in _backlogs(table, host):
-            waits = _measure(table, host, Backlog(misses, met_at))
-            for wait in waits.overdue:
-                _report_violation(table, findings, wait, misses)
-            reasons += findings.undecided(waits.reasons("did not serve up-to-date reads"), NOT_CAUGHT_UP)
-            if met_at == FOREVER and not (waits.overdue or waits.unclear) and _has_missed_its_last(table, host, misses):
-                reasons.append(Reason(GAINING.code, f"{host} had not caught up when the final reads ended", (host,)))
-            longest_s = max(longest_s, waits.longest_s)
-    return findings.result({"deadline_s": seconds(recovery.deadline_ns(table.run)), "longest_s": longest_s}, reasons)
-
-
-def _measure(table: Table, host: str, backlog: Backlog) -> WaitMeasurement:
-    """Measures how long a member kept failing to serve up-to-date reads, against its deadline for catching up.
-
-    The time runs from the first to the last stale or failed request in `backlog`. The result tells the waits that
-    certainly missed the deadline from those that only possibly did.
-    """
-    until = min(backlog.met_at, max(one.answer.time for one in backlog.misses))
-    asked = _due(table, host).within(backlog.misses[0].invoke.time, until)
-    is_long = asked.length_ns > recovery.deadline_ns(table.run)  # most backlogs are brief, and need no closer look
-    uncertainties = list(_uncertainties(table, host, backlog.misses, until)) if is_long else []
-    delay_ns = values.delay_ns(table, backlog.misses[0].invoke)
-    return measure(table.written, *recovery.duties(table.written, host, asked, uncertainties, INTERRUPTED, delay_ns))
+    findings = Findings(table, GUARANTEE.name)
+    gaps = [gap for host in table.run.ensemble for gap in _gaps(table, host)]
+    waits = findings.add_sums(compare(table.written, gaps))
+    reasons = findings.undecided(waits.reasons("did not serve up-to-date reads"), NOT_CAUGHT_UP)
+    for wait in waits.missed:
+        _report_violation(table, findings, wait)
+    late = {host for wait in waits.overdue for host in wait.gap.hosts}
+    for gap in gaps:
+        if not gap.has_caught_up and gap.host not in late and _has_missed_its_last(table, gap.host, gap.misses):
+            reasons.append(
+                Reason(GAINING.code, f"{gap.host} had not caught up when the final reads ended", (gap.host,))
+            )
+    stats = {"deadline_s": seconds(recovery.deadline_ns(table.run)), "longest_s": waits.longest_s}
+    return findings.result(stats, reasons)
 
 
 def _due(table: Table, host: str) -> Intervals:
     """Returns the times at which a member had rejoined, with no fault, and had to catch up."""
-    return recovery.serving(table.written, host)
+    return recovery.serving(table.written, host, "may")
 
 
 def _must_serve(table: Table, host: str, answer: Op) -> bool:
@@ -135,14 +131,15 @@ def _followers_serve(table: Table) -> bool:
 # ---- what clients saw ------------------------------------------------------------------------------------------------
 
 
-def _backlogs(table: Table, host: str) -> Iterator[Backlog]:
-    """Yields each series of a member's stale or failed reads while all faults were healed, with when it caught up.
+def _gaps(table: Table, host: str) -> Iterator[ReadGap]:
+    """Yields each series of a member's stale or failed reads while all faults were healed.
 
     A series ends when the member catches up, or when the next fault begins.
     """
     own = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in _due(table, host)]
+    deadline_ns, label = recovery.deadline_ns(table.run), f"without an up-to-date read from {host}"
     may_refuse = table.run.leader_reads and len(values.read_at_the_end(table)) == 1
-    for start, end in recovery.healed(table.written):
+    for start, end in recovery.healed(table.written, "may"):
         failed = [one for one in own if start <= one.invoke.time < end and _must_serve(table, host, one.answer)]
         if all(may_refuse and (one.answer.f, one.answer.type) == ("read-all", "fail") for one in failed):
             continue
@@ -151,7 +148,8 @@ def _backlogs(table: Table, host: str) -> Iterator[Backlog]:
             count = bisect_left(failed, met_at, key=attrgetter("invoke.time"))
             misses, failed = failed[:count], failed[count:]
             if misses:
-                yield Backlog(misses, met_at)
+                span = misses[0].invoke.time, min(met_at, max(one.answer.time for one in misses))
+                yield ReadGap(frozenset([host]), *span, deadline_ns, misses, met_at < FOREVER, label=label)
 
 
 def _caught_up_at(table: Table, host: str, since: int, until: int) -> int:
@@ -268,23 +266,14 @@ def _waited_until(table: Table, request: Miss) -> int:
     return min(answer.time, invoke.time + 2 * table.run.client_timeout_ns)
 
 
-def _uncertainties(table: Table, host: str, misses: list[Miss], until: int) -> Iterator[Uncertainty]:
-    """Yields the times that do not count in the best case: until a host's last progress, and while nobody read from it.
-
-    Clients may pause for half the deadline, and while a final read from another server holds them up.
-    """
-    since, pause_ns = misses[0].invoke.time, recovery.deadline_ns(table.run) // 2
-    yield from (Uncertainty(GAINING, ("wait",), since, time) for time in _gains(table, host, since, until))
-    requests = [*misses, *(Miss(read.invoke, read.answer) for read in values.final_reads(table))]
-    asking = Intervals((request.invoke.time, _waited_until(table, request) + 1) for request in requests)
-    yield from (
-        Uncertainty(FEW_READS, ("wait",), *gap) for gap in asking.gaps(since, FOREVER) if gap[1] - gap[0] > pause_ns
-    )
+def _until_last_progress(table: Table, gap: ReadGap) -> Intervals:
+    return Intervals((gap.since, time) for time in _gains(table.root, gap.host, *gap.span))
 
 
-def _report_violation(table: Table, findings: Findings, wait: DutyWait, misses: list[Miss]) -> None:
+def _report_violation(table: Table, findings: Findings, wait: GapPiece) -> None:
     """Adds a `not-caught-up` violation for an overdue wait, with the clients' last error."""
-    (host,) = wait.duty.hosts
+    (host,) = wait.gap.hosts
+    misses = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time >= wait.whole.since]
     answers = [one.answer for one in misses if one.invoke.time <= wait.until and one.answer.time >= wait.since]
     error = next((f"; clients got {op.error[:200]!r}" for op in reversed(answers) if op.error), "")
     message = (
@@ -296,10 +285,31 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait, misses: 
     is_lagging = all(op.type == "ok" or (op.f == "read-all" and isinstance(op.value, list)) for op in answers)
     advice = undeclared_roles.delay_advice(table, host) if is_lagging else None
     ops = [op.index for op in (*answers[:1], *answers[-1:])]
-    findings.add_wait(NOT_CAUGHT_UP, message, ops, wait, advice=advice or "")
+    findings.add_miss(NOT_CAUGHT_UP, message, ops, wait, advice=advice or "")
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
+
+RULES = (
+    GapRule(
+        name="catching-up",
+        applies_to=ReadGap,
+        effect="splits",
+        label="while it was visibly catching up",
+        when="From the start of the gap until the member last makes progress: it lists more values than before, or "
+        "returns a value as new as one that it had missed.",
+        uncertainty=_until_last_progress,
+        reason=lambda _table, _gap: GAINING,
+    ),
+    GapRule(
+        name="delayed-replica",
+        applies_to=ReadGap,
+        effect="extends",
+        label="for the replica's declared delay",
+        when="The member is a delayed replica. Its `delay_s` is added.",
+        allowance=lambda table, gap: gap.extra(values.delay_ns(table.root, gap.misses[0].invoke)),
+    ),
+)
 
 NOT_CAUGHT_UP = ViolationType(
     code="not-caught-up",

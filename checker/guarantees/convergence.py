@@ -1,29 +1,13 @@
 """Guarantee `convergence`: a healthy majority agrees on a leader in time (docs/checking.md, "convergence").
 
 This is the liveness that ZAB and Raft guarantee to a connected majority (sections 2 and 5.6 of the Raft paper), with a
-deadline. `checker.waits` measures the duty:
-
-    applies   while the healthy majority stays the same (`checker.facts.conditions`)
-    is met    while one member leads, and the others follow it
-
-    duty      |------------------ n1, n2, n3 ---------------------|
-    met              |====================|             |=========|
-    waits     |<---->|                    |<----------->|
+deadline. `checker.deadlines.leaders` measures the gaps.
 
 The rules:
 
-1.  The best case has a duty only where the majority is certain, and accepts every role that possibly holds. The worst
-    case accepts only the roles that certainly hold, and is measured both with and without the uncertain faults.
-2.  A *brief* leadership only pauses the timer. A leadership is brief if it ends within the failure detection time
-    without an acknowledged write, and neither a fault nor the end of the run ended it. The same goes for a replica that
-    follows a stable primary that briefly, even if the primary acknowledges writes: a diverged replica does so each time
-    that it tries.
-3.  A run passes only if each server booted within `boot_s`, and the majority converged in both recovery phases.
-4.  If the settings make a failover impossible, no retry can succeed. The deadline then covers only a first attempt.
-5.  While a leader has a quorum without it, a restarted member has the time for a boot (`checker.facts.restarts`).
-6.  If one leader had a quorum and only some members did not follow it, the finding is `not-following` and names them.
-
-Waits during a gray failure are checked by `gray-failures` instead.
+1.  A missed deadline is `no-leader`. If one leader had a quorum and only some members did not follow it, it is
+    `not-following`. During a gray failure, it belongs to `gray-failures` instead.
+2.  A run passes only if each server booted within `boot_s`, and the majority converged in both recovery phases.
 """
 
 from __future__ import annotations
@@ -33,7 +17,6 @@ from itertools import pairwise
 from typing import Any, Final
 
 from onethrone.checker import (
-    cross_checks,
     dns_outages,
     failovers,
     gray_faults,
@@ -43,28 +26,25 @@ from onethrone.checker import (
     run_stats,
     undeclared_roles,
 )
-from onethrone.checker.facts import dns, replicas, restarts, sizes, writes
+from onethrone.checker.deadlines.boots import boots, gave_up
+from onethrone.checker.deadlines.comparison import GapPiece
+from onethrone.checker.deadlines.leaders import agreed, brief, compared, deadline_ns, head_starts, primary_stays
+from onethrone.checker.facts import restarts
 from onethrone.checker.facts.conditions import (
-    Conditions,
-    HealthyMajority,
-    Party,
     PrimaryConditions,
     certain_majority,
     conditions,
     converged,
-    expected_majority,
     leaders,
     parties,
 )
-from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, View
-from onethrone.checker.facts.intervals import Intervals, Span, sweep
+from onethrone.checker.facts.fact import EFFECTS
+from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import DNS_FAULT, Reason, Result, seconds
-from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty, DutyWait, WaitMeasurement, measure
+from onethrone.checker.results import DNS_FAULT, Reason, Result, format_duration, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 RECOVERY_PHASES: Final = {
@@ -74,8 +54,11 @@ RECOVERY_PHASES: Final = {
     "everyone": "full recovery was never observed (all voters agreeing on a leader after all faults are healed)",
 }
 """The two phases that end a run, each with the reason to give if no convergence was seen in it."""
-FIRST_ATTEMPT_NS: Final = 30_000_000_000
-"""Time allowed for one attempt at a failover that the settings seem to rule out, in case we misread a setting."""
+PERIOD_LABELS: Final = {
+    "reached_deadline": "periods that reached the deadline",
+    "short_with_leader": "shorter periods that had a leader",
+    "short": "shorter periods that ended without a leader",
+}
 
 
 def check(table: Table) -> Result:
@@ -84,11 +67,11 @@ def check(table: Table) -> Result:
     stats, reasons = check_waits(table, findings, NO_LEADER, is_gray=False)
     _check_diverged_members(table, findings)
     outages = list(dns_outages.leadership_outages(table))
-    overdue = [(wait.since, wait.until) for wait in measured(table).overdue]
+    overdue = [(wait.since, wait.until) for wait in compared(table).missed]
     dns_outages.add_warnings(table, findings, NO_LEADER, outages, table.run.convergence_ns, overdue)
     _add_refused_outages(table, findings, Intervals(overdue))
     stats |= {**failovers.stats(table), **run_stats.stats(table)}
-    untested = None if stats["proving"] else "no majority stayed healthy for long enough to elect a leader"
+    untested = None if was_tested(stats) else "no majority stayed healthy for long enough to elect a leader"
     result = findings.result(stats, [*reasons, *_slow_boots(table), *_missing_recoveries(table)], untested)
     result.dns_outages = outages
     return result
@@ -146,171 +129,48 @@ def check_waits(
 
     `is_gray` selects either the waits during a gray failure, or all other waits.
     """
-    waits, unclear = measured(table)
-    own = WaitMeasurement(
-        [wait for wait in waits if _is_gray(table, wait) == is_gray],
-        [(wait, uncertainty) for wait, uncertainty in unclear if _is_gray(table, wait) == is_gray],
-    )
-    for wait in own.overdue:
+    own = findings.add_sums(compared(table).only(lambda wait: _is_gray(table, wait) == is_gray))
+    for wait in own.missed:
         if not is_gray and (leader := _steady_leader(table, wait)):
             _report_stragglers(table, findings, leader, wait)
         else:
             _report_violation(table, findings, kind, wait)
-    duties = [duty for duty in best_case_duties(table) if _is_gray(table, duty) == is_gray]
-    # A period proves something if it had a leader, or if it lasted long enough to require one.
-    proving = sum(1 for duty in duties if duty.met or duty.paused or duty.until - duty.since > duty.deadline_ns)
     stats = {
         "deadline_s": seconds(table.run.convergence_ns),
-        "windows": len(duties),
-        "proving": proving,
-        "short": len(duties) - proving,
+        **_count_periods(table, is_gray),
         "longest_without_leader_s": own.longest_s,
     }
     kinds = [kind] if is_gray else [kind, NOT_FOLLOWING]
     return stats, findings.undecided(own.reasons("did not agree on a leader"), *kinds)
 
 
-def _is_gray(table: Table, span: DutyWait | Duty) -> bool:
-    """Returns True if a gray failure could interfere with the healthy majority at any time during a wait or duty."""
-    parts = certain_majority(table).within(span.since, span.until)
+def _count_periods(table: Table, is_gray: bool) -> dict[str, int]:
+    """Counts the periods with one healthy majority, by the keys of `PERIOD_LABELS`. `windows` is the total."""
+    counts = dict.fromkeys(["windows", *PERIOD_LABELS], 0)
+    for since, until, majority in certain_majority(table).within(table.started_at, table.stopping_at):
+        if majority and majority.is_gray == is_gray:
+            counts["windows"] += 1
+            if until - since > deadline_ns(table.run, majority):
+                counts["reached_deadline"] += 1
+            elif agreed(table, "sure", "may").overlapping(since, until):
+                counts["short_with_leader"] += 1
+            else:
+                counts["short"] += 1
+    return counts
+
+
+def was_tested(stats: Mapping[str, float]) -> bool:
+    """Returns True if some healthy majority had a leader, or lasted long enough to require one."""
+    return stats["windows"] > stats["short"]
+
+
+def _is_gray(table: Table, wait: GapPiece) -> bool:
+    """Returns True if a gray failure could interfere with the healthy majority at any time during a wait."""
+    parts = certain_majority(table).within(wait.since, wait.until)
     return any(majority.is_gray for _, _, majority in parts if majority)
 
 
-# ---- the best and the worst case -------------------------------------------------------------------------------------
-
-
-@derived
-def measured(table: Table) -> WaitMeasurement:
-    """Measures all waits for a leader, with or without a gray failure, in the best and in the worst case."""
-    return measure(
-        table, best_case_duties(table), [*_worst_case_duties(table, "sure"), *_worst_case_duties(table, "may")]
-    )
-
-
-@derived
-def best_case_duties(table: Table) -> list[Duty]:
-    """Returns a duty for each period in which a healthy majority certainly had to have a leader."""
-    duties = []
-    for since, until, majority in certain_majority(table).within(table.started_at, table.stopping_at):
-        if majority:
-            duty = _duty(table, majority, since, until, "sure", "may")
-            long = [gap for gap in duty.met.gaps(since, until) if gap[1] - gap[0] > duty.deadline_ns]
-            uncertainties = [
-                uncertainty for gap in long for uncertainty in cross_checks.evidence_of_leader(table, majority, *gap)
-            ]
-            duties.append(
-                duty._replace(uncertainties=[*uncertainties, *gray_faults.uncertainties(table, majority, since, until)])
-            )
-    return duties
-
-
-def _worst_case_duties(table: Table, faults: View) -> Iterator[Duty]:
-    """Yields a duty for each period longer than the deadline in which a majority possibly had to have a leader."""
-    for since, until, majority in expected_majority(table, faults).within(table.started_at, table.stopping_at):
-        if majority and until - since > deadline_ns(table.run, majority):
-            yield _duty(table, majority, since, until, faults, "sure")
-
-
-def _duty(table: Table, majority: HealthyMajority, since: int, until: int, faults: View, roles: View) -> Duty:
-    """Builds a majority's duty to have a leader between two times, using the given views of faults and roles.
-
-    A brief leadership only pauses the timer, and does not meet the duty.
-    """
-    led = _agreed(table, faults, roles).within(since, until)
-    brief = Intervals(span for span in led if since < span[0] and span[1] < until and _is_brief(table, roles, *span))
-    return Duty(majority.hosts, since, until, deadline_ns(table.run, majority), led - brief, brief)
-
-
-@derived
-def head_starts(table: Table) -> dict[str, Intervals]:
-    """Maps each restarted member to the times at which it does not have to follow the leader yet."""
-    times = {
-        host: restarts.head_start(table, host, restarts.rejoining(table, host), table.run.convergence_ns)
-        for host in table.run.ensemble
-    }
-    return {host: own for host, own in times.items() if own}
-
-
-@derived
-def _agreed(table: Table, faults: View, roles: View) -> Intervals:
-    """Returns the times at which the group agreed on a leader, ignoring restarted members that may still be booting.
-
-    `faults` and `roles` each select the certain, the possible or the recorded times of those facts.
-    """
-
-    def has_agreed(now: Conditions, state: tuple[frozenset[Party], frozenset[str]]) -> bool:
-        led, starting = state
-        return now.has_converged(
-            Party(leader, hosts | starting) for leader, hosts in led if starting and now.has_quorum(leader, hosts)
-        )
-
-    if not head_starts(table):
-        return converged(table, faults, roles)
-    states = parties(table, roles).combine(sweep(head_starts(table), frozenset), lambda led, starting: (led, starting))
-    return converged(table, faults, roles) | conditions(table, faults).combine(states, has_agreed).where()
-
-
-def deadline_ns(run: RunOp, majority: HealthyMajority | None) -> int:
-    """Returns how long this majority may go without a leader, which is capped if the settings rule out a failover."""
-    if majority and majority.is_ruled_out:
-        return min(run.convergence_ns, 2 * run.detection_ns + FIRST_ATTEMPT_NS)
-    return run.convergence_ns
-
-
-def _is_brief(table: Table, view: View, since: int, until: int) -> bool:
-    """Returns True if a leadership from `since` to `until` collapsed too quickly to count as having a leader.
-
-    That is the case if it ended within the failure detection time, acknowledged no write, and was not ended by the run.
-    """
-    lasting_at = since + table.run.detection_ns
-    return not (
-        until >= lasting_at
-        or (writes.served(table).touches(since, lasting_at) and not _primary_stays(table, since, until))
-        or _interventions(table.root, view).touches(since, until)
-    )
-
-
-def _primary_stays(table: Table, since: int, until: int) -> bool:
-    """Returns True if the primary kept leading from just before `since` until just after `until`."""
-    primary = replicas.primaries(table).at(since) if table.run.replication else ""
-    return bool(primary) and not table.when("leads", of=primary).recorded.gaps(since - 1, until + 1)
-
-
-@derived
-def _interventions(table: Table, view: View) -> Intervals:
-    """Returns the times at which the run itself may have ended a leadership, by starting a fault or shutting down.
-
-    In the view "sure", only verified faults count, each for at most one failover deadline.
-    """
-    starts = [
-        (step.first.time, step.answer.time + 1 if step.answer else fault.until)
-        for fault in table.faults
-        if not fault.had_no_effect and (sizes.large_effects(table, fault) or not fault.effects)
-        for step in fault.steps
-        if step.first.value.step == "start" and step.outcome != "fail" and (view == "may" or fault.started)
-    ]
-    if view == "sure":
-        starts = [(max(since, until - table.run.convergence_ns), until) for since, until in starts]
-    return Intervals([*starts, (table.shutdown_at, table.shutdown_at + 1)])
-
-
 # ---- boots and recoveries --------------------------------------------------------------------------------------------
-
-
-def boots(table: Table, host: str) -> Iterator[Intervals]:
-    """Yields, for each boot of a host's server, the times that count against the boot deadline."""
-    explained = table.when(*ON_HOSTS, "unknown", "outsider", of=host).sure | dns.boot_delays(table, host)
-    if table.run.kubernetes:  # a new pod may wait for the API server or its peers before it starts the server
-        explained |= table.when("drops", of=host).sure
-    for span in table.when("booting", of=host).recorded.within(table.started_at, table.stopping_at):
-        yield Intervals(explained.gaps(*span)) - _gave_up(table, host)
-
-
-@derived
-def _gave_up(table: Table, host: str) -> Intervals:
-    """Returns the times at which a server had not rejoined after a data fault or a divergence, which is allowed."""
-    damaged = table.when("recovering", of=host).sure & table.when("changed", of=host).sure
-    return damaged | table.when("diverged", of=host).sure
 
 
 def _slow_boots(table: Table) -> Iterator[Reason]:
@@ -318,8 +178,7 @@ def _slow_boots(table: Table) -> Iterator[Reason]:
     deadline = f"boot deadline {seconds(table.run.boot_deadline_ns)} s"
     hosts = list(table.run.ensemble) if table.group is None else table.run.voters
     for host in hosts:
-        boot_ns = max((boot.length_ns for boot in boots(table, host)), default=0)
-        if boot_ns > table.run.boot_deadline_ns:
+        if boot_ns := max((boot.counted.length_ns for boot in boots(table, host) if boot.is_overdue), default=0):
             yield Reason(
                 "slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting its state ({deadline})", (host,)
             )
@@ -363,7 +222,7 @@ def _converged_in(table: Table, phase: str) -> bool:
             if phase == "everyone":
                 seen -= table.when(*EFFECTS, "changing").may
                 for host in conditions(table, "sure").at(end - 1).voters - majority.hosts:
-                    seen &= _gave_up(table, host)
+                    seen &= gave_up(table, host)
             if seen:
                 return True
     return False
@@ -399,12 +258,12 @@ def _boot_limit(table: Table) -> str:
 # ---- a violation in words --------------------------------------------------------------------------------------------
 
 
-def _steady_leader(table: Table, wait: DutyWait) -> str | None:
+def _steady_leader(table: Table, wait: GapPiece) -> str | None:
     """Returns the leader if a wait missed its deadline only because some members did not follow it, or else None.
 
     The wait may include an election of up to half the deadline.
     """
-    hosts, time = wait.duty.hosts, wait.overdue_at
+    hosts, time = wait.gap.hosts, wait.overdue_at
     claiming = [host for host in hosts if time in table.when("leads", "established", of=host).recorded]
     if len(claiming) != 1 or claiming[0] not in leaders(table).at(time) or not _stragglers(table, claiming[0], wait):
         return None
@@ -414,11 +273,11 @@ def _steady_leader(table: Table, wait: DutyWait) -> str | None:
     return claiming[0] if 2 * leaderless_ns <= wait.deadline_ns else None
 
 
-def _stragglers(table: Table, leader: str, wait: DutyWait) -> list[str]:
+def _stragglers(table: Table, leader: str, wait: GapPiece) -> list[str]:
     """Returns the members that had to follow `leader` when a wait's deadline passed, but did not do so steadily."""
     since, time = wait.since, wait.overdue_at
     hosts = []
-    for host in sorted(wait.duty.hosts - {leader}, key=table.run.sid):
+    for host in sorted(wait.gap.hosts - {leader}, key=table.run.sid):
         is_excused = time in table.when("undecided", of=host).may | head_starts(table).get(host, Intervals())
         parts = parties(table, "recorded").within(since, time + 1)
         follows = [host in dict(led).get(leader, ()) for _, _, led in parts]
@@ -428,40 +287,38 @@ def _stragglers(table: Table, leader: str, wait: DutyWait) -> list[str]:
     return hosts
 
 
-def _report_stragglers(table: Table, findings: Findings, leader: str, wait: DutyWait) -> None:
+def _report_stragglers(table: Table, findings: Findings, leader: str, wait: GapPiece) -> None:
     """Adds a `not-following` violation for the members that did not follow a leader which had a quorum without them."""
     time, hosts = wait.overdue_at, _stragglers(table, leader, wait)
     restarted = [span for host in hosts for span in restarts.rejoining(table, host).overlapping(time, time + 1)]
     # The finding covers the head start too, because the member was already missing then.
-    agreed_at = max([wait.duty.since, *(end for _, end in converged(table, "sure", "may").within(0, wait.since))])
+    formed_at, _, _ = certain_majority(table).within(table.started_at, time + 1)[-1]
+    agreed_at = max([formed_at, *(end for _, end in converged(table, "sure", "may").within(0, wait.since))])
     since = min(wait.since, max(agreed_at, min((start for start, _ in restarted), default=wait.since)))
-    whole = wait._replace(
-        duty=wait.duty._replace(hosts=frozenset(hosts)),
-        since=since,
-        counted=wait.counted | Intervals([(since, wait.since)]),
-        deadline_ns=wait.deadline_ns + wait.since - since,
-    )
+    duration_s = seconds(wait.until - since)
+    length = format_duration(duration_s)
+    deadline = f"deadline {seconds(wait.deadline_ns + wait.since - since)} s"
     edges = table.ops_around(since, wait.until)
     is_restart = len(restarted) == len(hosts)
     message = (
-        f"{join_with_and(hosts)} did not follow {leader} for {whole.describe_length()}"
-        f"{' after a restart' if is_restart else ''} ({whole.describe_deadline()}; from op {edges[0]}): "
-        f"{_describe(table, [leader, *hosts], time)}{_describe_errors(table, hosts, whole)}"
+        f"{join_with_and(hosts)} did not follow {leader} for {length}"
+        f"{' after a restart' if is_restart else ''} ({deadline}; from op {edges[0]}): "
+        f"{_describe(table, [leader, *hosts], time)}{_describe_errors(table, hosts, wait)}"
     )
     ops = [*edges, *(report.index for host in (leader, *hosts) if (report := table.report_at(host, time)))]
     numbers: dict[str, Any] = {
         "leaders": 1,
         "restarted": 1 if is_restart else None,
-        "recovered_s": seconds(wait.until) if wait.until in wait.duty.met else None,
+        "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
     advice = _boot_advice(table, hosts) if is_restart else ""
     if stale := marked_leaders.describe_stale_labels(table, time):
-        message = f"{stale}, for {whole.describe_length()} ({whole.describe_deadline()})"
+        message = f"{stale}, for {length} ({deadline})"
         advice, numbers["stale_label"] = marked_leaders.STALE_LABEL_ADVICE, 1
     is_guess = "deadline" in table.run.inferred
-    findings.add_wait(
-        NOT_FOLLOWING, message, ops, whole, leader=leader, advice=advice, is_tolerated=is_guess, **numbers
-    )
+    finding = findings.new_miss(NOT_FOLLOWING, message, ops, wait, duration_s=duration_s, **numbers)
+    finding.servers, finding.since, finding.leader, finding.advice = sorted(hosts), since, leader, advice
+    findings.append(finding, (), is_tolerated=is_guess)
 
 
 def _boot_advice(table: Table, hosts: list[str]) -> str:
@@ -478,7 +335,7 @@ def _boot_advice(table: Table, hosts: list[str]) -> str:
     )
 
 
-def _describe_errors(table: Table, hosts: list[str], wait: DutyWait) -> str:
+def _describe_errors(table: Table, hosts: list[str], wait: GapPiece) -> str:
     """Returns a clause for each host that kept logging an error during a wait, such as "; n1 kept logging '...'"."""
     text = ""
     for host in hosts:
@@ -487,9 +344,9 @@ def _describe_errors(table: Table, hosts: list[str], wait: DutyWait) -> str:
     return text
 
 
-def _report_violation(table: Table, findings: Findings, kind: ViolationType, wait: DutyWait) -> None:
+def _report_violation(table: Table, findings: Findings, kind: ViolationType, wait: GapPiece) -> None:
     """Adds a violation for an overdue wait for a leader, describing each server's state when the deadline passed."""
-    time, duty, members = wait.overdue_at, wait.duty, sorted(wait.duty.hosts, key=table.run.sid)
+    time, members = wait.overdue_at, sorted(wait.gap.hosts, key=table.run.sid)
     now, gray = conditions(table, "sure").at(time), gray_faults.faults_near_majority(table, wait)
     is_apart = now.majority is not None and not now.majority.gray
     leading = [host for host in members if time in table.when("established", of=host).recorded]
@@ -498,11 +355,12 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     else:
         roles = _describe(table, sorted(now.voters, key=table.run.sid), time)
     problem = "did not agree on a leader" if is_apart else "had no leader"
-    brief = sum(1 for span in duty.paused.overlapping(wait.since, wait.until) if not _primary_stays(table, *span))
-    if brief:
+    leaderships = brief(table, "sure", "may").overlapping(wait.since, wait.until)
+    collapsed = sum(1 for span in leaderships if not primary_stays(table, *span))
+    if collapsed:
         problem = "had no stable leader"
-        roles = f"{plural(brief, 'leader')} lost leadership within {seconds(table.run.detection_ns)} s; {roles}"
-    failover = _failover_numbers(now, duty.hosts) if isinstance(now, PrimaryConditions) else {}
+        roles = f"{plural(collapsed, 'leader')} lost leadership within {seconds(table.run.detection_ns)} s; {roles}"
+    failover = _failover_numbers(now, wait.gap.hosts) if isinstance(now, PrimaryConditions) else {}
     lost = now.majority.primary if "eligible" in failover and now.majority else None
     outage = f"no replica took over from {lost}" if lost else f"{', '.join(members)} {problem}"
     roles = _describe(table, members, time) if lost else roles
@@ -518,7 +376,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
     )
     ops = [*edges, *(report.index for host in members if (report := table.report_at(host, time)))]
     numbers: dict[str, Any] = {
-        "brief_leaders": brief or None,
+        "brief_leaders": collapsed or None,
         "leaders": len(leading) or None,
         "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
@@ -534,7 +392,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, wai
         numbers["replaced"] = 1
     if option := table.run.inferred.get("deadline"):
         advice = f"Onethrone only guessed this deadline. Set {option}, and a later failover fails the run"
-    findings.add_wait(
+    findings.add_miss(
         kind, message, ops, wait, gray, leader=lost or lingering, advice=advice, is_tolerated=bool(option), **numbers
     )
 
@@ -580,19 +438,23 @@ def describe_obstacle(numbers: Mapping[str, float]) -> str | None:
     return "no replica is eligible for promotion" if numbers.get("eligible") == 0 else None
 
 
-def _was_elected(table: Table, wait: DutyWait) -> bool:
+def _was_elected(table: Table, wait: GapPiece) -> bool:
     """Returns True if a wait ended because a leader was elected or a replica was promoted."""
     promotions = (since for _, extent in table.rows("primary") for since, _ in extent.sure)
-    return wait.until in wait.duty.met or wait.until in promotions
+    return (wait.until in wait.gap.maybe_met and not _ended_with_majority(table, wait)) or wait.until in promotions
 
 
-def _ending(table: Table, wait: DutyWait) -> str:
+def _ended_with_majority(table: Table, wait: GapPiece) -> bool:
+    return certain_majority(table).at(wait.until) != certain_majority(table).at(wait.since)
+
+
+def _ending(table: Table, wait: GapPiece) -> str:
     """Returns a phrase that says how a wait ended, such as "until a leader was elected"."""
     if _was_elected(table, wait):
         return "until a leader was elected"
     if wait.until == table.checked_until:
         return "until the history ended"
-    return "until the majority changed" if wait.until == wait.duty.until else "possibly longer"
+    return "until the majority changed" if _ended_with_majority(table, wait) else "possibly longer"
 
 
 def _describe_members(table: Table, members: list[str], leading: list[str], time: int) -> str:
@@ -717,8 +579,7 @@ GUARANTEE = Guarantee(
     stat_labels={
         "deadline_s": "failover deadline",
         "windows": "periods with a healthy majority",
-        "proving": "periods long enough to check",
-        "short": "periods too short to check",
+        **PERIOD_LABELS,
         "longest_without_leader_s": "longest time counted against the deadline",
         "primary_changes": "changes of primary, including switchovers and optional promotions",
         **run_stats.LABELS,

@@ -20,7 +20,7 @@ from __future__ import annotations
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.gray_faults import describe
-from onethrone.checker.guarantees.convergence import check_waits, only_lacks_followers
+from onethrone.checker.guarantees.convergence import PERIOD_LABELS, check_waits, only_lacks_followers, was_tested
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.results import Result
 from onethrone.checker.wording import Phrases
@@ -31,7 +31,7 @@ def check(table: Table) -> Result:
     findings = Findings(table, GUARANTEE.name, is_harmless=only_lacks_followers(table))
     stats, reasons = check_waits(table, findings, GRAY_OUTAGE, is_gray=True)
     untested = (
-        None if stats["proving"] else "no server or link stayed degraded for long enough while a majority was healthy"
+        None if was_tested(stats) else "no server or link stayed degraded for long enough while a majority was healthy"
     )
     return findings.result(stats, reasons, untested)
 
@@ -66,8 +66,7 @@ GUARANTEE = Guarantee(
     stat_labels={
         "deadline_s": "failover deadline",
         "windows": "periods with a degraded server or link",
-        "proving": "periods long enough to check",
-        "short": "periods too short to check",
+        **PERIOD_LABELS,
         "longest_without_leader_s": "longest time counted against the deadline",
     },
     condition="no {leader} with a quorum",

@@ -40,19 +40,20 @@ from itertools import pairwise, takewhile
 from typing import Any, Final, Literal, NamedTuple
 
 from onethrone.checker import marked_leaders, pod_restarts, reported_errors, stuck_pods
+from onethrone.checker.deadlines.boots import boots
+from onethrone.checker.deadlines.comparison import compare
+from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.facts import dns, kubelet, members
 from onethrone.checker.facts.fact import Fact
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.findings import Findings
-from onethrone.checker.guarantees import convergence
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.plural import plural
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, ViolationRecord, seconds
 from onethrone.checker.schema import Stopped
-from onethrone.checker.waits import Duty, best_case_waits
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 POWER_CUT: Final = "power-cut"
@@ -496,14 +497,15 @@ def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
     The boot must be overdue even after all faults were healed, and the server must keep logging an error.
     """
     until = table.checked_until
-    boot = next((boot for boot in convergence.boots(table, host) if until - 1 in boot), NEVER)
+    boot = next((one.counted for one in boots(table, host) if one.is_overdue and until - 1 in one.counted), NEVER)
     has_served = table.when("joined", of=host).recorded.overlapping(-FOREVER, until)
-    if boot.length_ns <= table.run.boot_deadline_ns or not has_served or until - 1 in _aftereffects(table, host):
+    if not boot or not has_served or until - 1 in _aftereffects(table, host):
         return
-    duty = Duty(frozenset([host]), max(boot.spans[-1][0], _healed_at(table)), until, table.run.convergence_ns)
-    if any(op.server == host and op.type == "ok" and op.time > duty.since for op in table.record.clients):
+    since, label = max(boot.spans[-1][0], _healed_at(table)), f"after the last fault in which {host} did not start"
+    gap = Gap(frozenset([host]), since, until, table.run.convergence_ns, label=label)
+    if any(op.server == host and op.type == "ok" and op.time > since for op in table.record.clients):
         return
-    for wait in [wait for wait in best_case_waits(table, duty) if wait.is_overdue][-1:]:
+    for wait in compare(table, [gap]).missed[-1:]:
         if errors := reported_errors.recurring_errors(table.record.remarks, host, wait.since, wait.until):
             deadline_s = seconds(table.run.boot_deadline_ns)
             message = (
@@ -511,7 +513,9 @@ def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
                 f"even with all faults healed, and kept logging {reported_errors.quote(errors)}"
             )
             ops = [own[-1].index for own in errors.values()]
-            findings.add(CANNOT_START, message, ops, [host], wait.until, rests_on=("exit", "absence"))
+            finding = findings.new(CANNOT_START, message, ops, [host], wait.until)
+            finding.gap = wait.record()
+            findings.append(finding, ("presence", "exit", "absence"))
 
 
 # ---- findings --------------------------------------------------------------------------------------------------------

@@ -10,8 +10,7 @@ It needs no configuration, because it uses the service's own health check (the `
 The rules:
 
 1.  The findings are warnings, because a check may depend on a role, and a service may be meant to exit.
-2.  The deadline runs in full recovery, while no fault is active and the cluster has a leader. Time in which the service
-    waited for a CPU does not count.
+2.  The deadline runs in full recovery, while no fault is active and the cluster has a leader.
 3.  Only a check that failed after the deadline proves that the service did not recover. Docker's status does not
     matter, because it changes only after `retries` failures.
 4.  A service that never passed its check, or that was already broken before the first fault, is not reported.
@@ -22,11 +21,14 @@ The rules:
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from onethrone.checker import recovery, run_stats
-from onethrone.checker.facts import cpu_waits
-from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.deadlines.comparison import GapComparison, compare
+from onethrone.checker.deadlines.interface import Gap, GapRule
+from onethrone.checker.facts import cpu
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
@@ -56,6 +58,18 @@ class CheckedService(NamedTuple):
     """The failed checks after `last_pass`."""
 
 
+@dataclass(frozen=True)
+class HealthGap(Gap):
+    """The period from a service's first failed check to its last. It has no `hosts`, so its exits explain nothing."""
+
+    title = "`service-recovery`"
+    service: str
+
+    def shortage(self, table: Table) -> cpu.Shortage:
+        """Returns the service's own lack of CPU time. It holds no election that a stall could restart."""
+        return replace(cpu.shortage(table, frozenset([self.service]), *self.span), stalls=NEVER)
+
+
 def check(table: Table) -> Result:
     """Reports each service that stayed down, or that kept failing its health check, after the faults."""
     findings = Findings(table, GUARANTEE.name)
@@ -78,7 +92,7 @@ def is_awaited(table: Table, changed_at: int, now_ns: int) -> bool:
     for service in _checked_services(table):
         if not service.failures and service.last_pass.time >= max(recovered_at, changed_at):
             continue
-        is_proven = _failing_ns(table, service) > service.deadline_ns + MARGIN_NS
+        is_proven = service.failures and _compare(table, service, service.deadline_ns + MARGIN_NS).missed
         if not is_proven and now_ns - recovered_at < PATIENCE * service.deadline_ns:
             return True
     return False
@@ -157,13 +171,11 @@ def _find_checked_services(table: Table) -> Iterator[CheckedService]:
         yield CheckedService(host, DEADLINE_NS + 2 * boot_ns, ops[passes[-1]], failures)
 
 
-def _failing_ns(table: Table, service: CheckedService) -> int:
-    """Returns how long a service certainly kept failing its check after the cluster had recovered."""
-    recovered_at = _recovered_at(table)
-    if recovered_at is None or not service.failures:
-        return 0
-    times = Intervals([(max(recovered_at, service.failures[0].time), service.failures[-1].time)])
-    return times.length_ns - cpu_waits.delay(table, frozenset([service.host]), times).lost_ns
+def _compare(table: Table, service: CheckedService, deadline_ns: int) -> GapComparison:
+    """Compares the time for which a service has been failing its check with a deadline."""
+    span = service.failures[0].time, service.failures[-1].time
+    label = f"in which {_name(table, service.host)} failed its health check"
+    return compare(table, [HealthGap(frozenset(), *span, deadline_ns, service.host, label=label)])
 
 
 # ---- the findings ----------------------------------------------------------------------------------------------------
@@ -204,8 +216,10 @@ def _check_health(table: Table, findings: Findings, service: CheckedService) -> 
     finding.application = name
     finding.spans = [(first.time, last.time)]
     finding.advice = "Make the service reconnect after an error, and give its requests a timeout"
-    uncertainty = None
-    if _failing_ns(table, service) <= service.deadline_ns:
+    if overdue := findings.add_sums(_compare(table, service, service.deadline_ns)).overdue:
+        wait, uncertainty = next(iter(overdue.items()))
+        finding.gap = wait.record()
+    else:
         deadline = format_duration(seconds(service.deadline_ns))
         uncertainty = Reason("uncertain", f"the run ended before the service had had {deadline} to recover")
     findings.append(finding, ["presence", "lines"], uncertainty)
@@ -216,6 +230,17 @@ def _services(of: Phrases) -> str:
     names = sorted({finding.application for finding in of.violations})
     return f"The {'services' if len(names) > 1 else 'service'} {join_with_and(names)}"
 
+
+RULES = (
+    GapRule(
+        name="cluster-recovering",
+        applies_to=HealthGap,
+        effect="splits",
+        label="until the cluster had recovered",
+        when="Until the last period of full recovery in which the cluster has a leader, and no fault is active.",
+        allowance=lambda table, gap: Intervals([(gap.since, _recovered_at(table) or FOREVER)]),
+    ),
+)
 
 UNHEALTHY = ViolationType(
     code="service-unhealthy",

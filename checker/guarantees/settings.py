@@ -24,7 +24,8 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from onethrone.checker import failover_cost
-from onethrone.checker.facts import clients, cpu, cpu_waits, replicas, values, writes
+from onethrone.checker.deadlines.comparison import compare
+from onethrone.checker.facts import clients, cpu, replicas, values, writes
 from onethrone.checker.facts.conditions import PrimaryConditions, conditions
 from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Proof
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, sweep, union
@@ -33,6 +34,7 @@ from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.replica_gaps import RewindGap
 from onethrone.checker.replication import Replication
 from onethrone.checker.results import Reason, Result, SettingResult, ViolationRecord, format_duration, seconds
 from onethrone.checker.schema import RunOp
@@ -486,32 +488,23 @@ def _why_no_rewind_was_seen(table: Table) -> str:
 
 
 def _report_if_overdue(table: Table, findings: SettingFindings, host: str, replaced_at: int) -> None:
-    """Adds a `not-rewound` finding if `host`, a diverged old primary that never rejoined, has missed its deadline.
-
-    That takes a period after `replaced_at`, with another primary and no fault, that is longer than the failover
-    deadline. A booting host gets at least the boot deadline, and a host with a data fault is never reported.
-    """
-    run, everyone = table.run, _members(table).union(table.run.coordinators)
-    faults = Intervals((fault.since, fault.until) for fault in table.faults if not fault.value.is_load)
-    with_primary = table.when("leads", of=_members(table) - {host}).sure.within(replaced_at, table.checked_until)
-    for since, until in with_primary - faults - table.when("leads", "stopped", of=host).may:
-        is_booting = table.when("booting", of=host).may.touches(since, until)
-        deadline_ns = max(run.convergence_ns, run.boot_deadline_ns) if is_booting else run.convergence_ns
-        if until - since > deadline_ns and not table.when("data", of=host).may:
-            explained_ns = cpu_waits.delay(table, everyone, Intervals([(since, until)])).explained_ns(deadline_ns)
-            explained_ns += table.when("starved", of=everyone).may.within(since, until).length_ns
-            message = f"{host}, a diverged old primary, did not rejoin in {_duration(until - since)} without a fault"
-            findings.add(
-                NOT_REWOUND,
-                message,
-                table.ops_around(replaced_at, until),
-                [host],
-                since + deadline_ns,
-                rests_on=("absence", "wait"),
-                uncertainty=STARVED if until - since - explained_ns <= deadline_ns else None,
-                duration_s=seconds(until - since),
-            )
-            return
+    """Adds a `not-rewound` finding if `host`, a diverged old primary that never rejoined, has missed its deadline."""
+    if table.when("data", of=host).may:
+        return
+    label = f"in which {host} did not rejoin"
+    gap = RewindGap(_members(table), replaced_at, FOREVER, table.run.convergence_ns, host, label=label)
+    for wait, uncertainty in list(compare(table, [gap]).overdue.items())[:1]:
+        findings.add(
+            NOT_REWOUND,
+            f"{host}, a diverged old primary, did not rejoin in {wait.describe_length()} without a fault",
+            table.ops_around(replaced_at, wait.until),
+            [host],
+            wait.overdue_at,
+            rests_on=("absence",),
+            uncertainty=uncertainty,
+            duration_s=seconds(wait.until - wait.since),
+        )
+        findings.recorded[-1].gap = wait.record()
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

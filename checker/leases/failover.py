@@ -1,24 +1,11 @@
 """The `failover` guarantee: some candidate takes over within the deadline (docs/checking.md, "failover").
 
-`checker.waits` measures it, using the definitions in `checker.leases.access`:
+`checker.leases.gaps` measures the periods in which no candidate worked as leader. Even if every piece of them meets its
+deadline, the run is inconclusive in these cases:
 
-    required    from the first work report to the final shutdown, while the lock service is serving and an able
-                candidate is ready
-    satisfied   when any candidate works as leader, including the previous holder
-
-The rules:
-
-1.  The timer restarts at each step of a fault that is not minor, and whenever the lock service gets a new leader or a
-    new majority.
-2.  Nothing is required while the last holder is degraded, because it may keep the lease without working.
-3.  The deadline is extended by the time that the clocks of that holder and of the lock service had gained or lost when
-    the lease was last renewed. DNS faults add the smallest allowance of any able candidate.
-4.  The best case counts every fault that may be active. It allows two more leases if a rival is degraded, because that
-    rival may win and then fail to work. An enforced deadline never fails the run if it rests on an assumed lease.
-5.  The worst case counts only verified faults. After each step, the lock service gets time to boot and converge, unless
-    it has crashed. Within one outage, its short waits may add up to at most two deadlines, and so may the candidates'.
-6.  Some candidate must work during the run's last lease period and after the last fault, unless faults prevent it.
-    Otherwise the run is inconclusive.
+1.  The lock service stayed unavailable for longer than any fault explains.
+2.  Faults came so often that the short pieces of one gap add up to more than two deadlines.
+3.  No candidate worked during the run's last lease period and after the last fault, although faults allowed it.
 
 Example: the deadline is 15 s. The lock service is down from 10 to 30 s, so the candidates may back off until 50 s, and
 one of them must work by 65 s.
@@ -26,39 +13,32 @@ one of them must work by 65 s.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterator
-from operator import attrgetter
 
 from onethrone.checker import run_stats
+from onethrone.checker.deadlines.comparison import GapPiece, after_allowances, compare
+from onethrone.checker.deadlines.interface import Gap
+from onethrone.checker.deadlines.unclear_times import why_unclear
 from onethrone.checker.dns_outages import dns_outage
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.facts import dns, sizes
+from onethrone.checker.facts import dns
 from onethrone.checker.facts.candidates import lease_of, link
-from onethrone.checker.facts.fact import Uncertainty, View
 from onethrone.checker.facts.intervals import FOREVER, Intervals
-from onethrone.checker.facts.table import Table, derived, last_until
+from onethrone.checker.facts.table import Table, last_until
 from onethrone.checker.findings import Findings
-from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.leases import lease_stats
-from onethrone.checker.leases.access import access, expected_able, failover_possible, measured_backoffs, ready_at
-from onethrone.checker.leases.allowances import assumed_lease, clock_faults
+from onethrone.checker.leases.access import access, expected_able
+from onethrone.checker.leases.gaps import failover_gaps, lock_service_gap
 from onethrone.checker.leases.leaderships import NEVER_MOVED, has_moved
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.schema import RunOp
-from onethrone.checker.waits import Duty, DutyWait, measure
 from onethrone.checker.wording import Phrases
-
-GRAY_RIVAL_LEASES = 2
-"""The extra time, in leases, that the best case allows while a degraded candidate may win the lease."""
 
 LEADER_FATES = ("stopped", "paused", "isolated")
 """What a fault can have done to the old leader. A finding records it as a number, such as `leader_isolated`."""
 
-GRAY_RIVAL = Reason("uncertain", "a candidate may have acquired the lease while a fault kept it from working")
-TCP_BACKOFF = Reason("uncertain", "a candidate's TCP connection was still in retransmission backoff after a fault")
 INTERRUPTED = Reason("uncertain", "faults came so often that no uninterrupted wait exceeded the failover deadline")
 NO_STORE = Reason(
     "store-unavailable", "the lock service was unavailable or degraded for longer than any fault explains"
@@ -67,27 +47,25 @@ NO_STORE = Reason(
 
 def check(table: Table) -> Result:
     """Checks that every period without a working leader ended within the failover deadline, where that was possible."""
-    lease, work_reports, findings = lease_of(table), table.ops("act"), Findings(table, GUARANTEE.name)
-    best_case: list[Duty] = []
-    worst_case: list[Duty] = []
-    for since, until in lease_stats.outages(table):
-        position = bisect_left(work_reports, since, key=attrgetter("time"))
-        last = work_reports[max(0, position - 1)]
-        next_error_ns = sum(report.time_error or 0 for report in work_reports[position : position + 1])
-        widest = (since - (last.time_error or 0), min(until + next_error_ns, table.shutdown_at))
-        if widest[1] - widest[0] > min(lease.pace_ns, lease.failover_deadline_ns):
-            for span in table.when("working").may.gaps(since, until):
-                best_case += _best_case_duties(table, last, *span)
-            worst_case += [*_worst_case_duties(table, last, *widest), *_duties_of_store(table, since, until)]
-    measured = measure(table, best_case, worst_case)
-    for wait in measured.overdue:
+    lease, findings, gaps = lease_of(table), Findings(table, GUARANTEE.name), list(failover_gaps(table))
+    measured = findings.add_sums(compare(table, gaps))
+    for wait in measured.missed:
         _report_violation(table, findings, wait)
     stats = {
         "deadline_s": seconds(lease.failover_deadline_ns),
         "longest_wait_s": measured.longest_s,
         **lease_stats.stats(table),
     }
-    reasons = findings.undecided(measured.reasons("had no working leader"), FAILOVER_TIMEOUT)
+    reasons = measured.reasons("had no working leader")
+    reported = Intervals(wait.gap.span for wait in measured.overdue)
+    for gap in gaps:
+        if not reported.overlapping(*gap.span) and (why := _why_unexplained(table, gap)):
+            length = format_duration(seconds(gap.until - gap.since))
+            message = (
+                f"no candidate worked as leader for {length} starting at {seconds(gap.since)} s, but {why.message}"
+            )
+            reasons.append(Reason(why.code, message, tuple(sorted(gap.hosts)), time=gap.since + gap.deadline_ns))
+    reasons = findings.undecided(reasons, FAILOVER_TIMEOUT)
     reasons += _missing_recovery(table)
     result = findings.result(stats, reasons, None if has_moved(table) else NEVER_MOVED)
     for span in (span for span in lease_stats.outages(table) if span[1] - span[0] > lease.failover_deadline_ns):
@@ -98,126 +76,23 @@ def check(table: Table) -> Result:
     return result
 
 
-# ---- best case and worst case ----------------------------------------------------------------------------------------
+def _why_unexplained(table: Table, gap: Gap) -> Reason | None:
+    """Returns a reason if a gap's pieces met the deadline, but the faults do not explain the whole gap."""
+    if gap.until - gap.since <= gap.deadline_ns:
+        return None
+    of_store = after_allowances(table, lock_service_gap(table, gap), table.checked_until)
+    crashed = table.when("crashed", of=frozenset(table.run.voters)).may
+    for piece in of_store:
+        if piece.counted and crashed.overlapping(*piece.gap.span) and piece.until - piece.since > gap.deadline_ns:
+            return why_unclear(table, piece.gap)
+    if any(piece.is_overdue for piece in of_store) or _add_up(of_store):
+        return NO_STORE
+    return INTERRUPTED if _add_up(after_allowances(table, gap, table.checked_until)) else None
 
 
-def _best_case_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Duty]:
-    """Yields the best-case duties to take over during an outage, in ns, that follows the work report `last`.
-
-    A degraded rival extends the deadline. A duty is uncertain if an enforced deadline is derived from an assumed lease.
-    """
-    lease = lease_of(table)
-    # A warning only says how long there was no leader, which is true whatever the real lease duration is.
-    rests_on_guess = lease.assumed and not lease.is_deadline_stated and GUARANTEE.name not in table.run.unchecked
-    for duty in _duties(table, "may", last, since, until):
-        rival_ns = GRAY_RIVAL_LEASES * lease.duration_ns if _gray(table, "may", duty.since) else 0
-        is_guess = rests_on_guess and duty.until - duty.since > duty.deadline_ns
-        uncertainties = [Uncertainty(assumed_lease(lease), ("wait",), duty.since, duty.until)] if is_guess else []
-        yield duty._replace(deadline_ns=duty.deadline_ns + rival_ns, uncertainties=uncertainties)
-
-
-def _worst_case_duties(table: Table, last: Op, since: int, until: int) -> Iterator[Duty]:
-    """Yields the candidates' worst-case duties to take over during an outage, in ns, after the work report `last`.
-
-    The final duty limits the sum of the short waits to two deadlines, so that frequent faults cannot hide a long
-    outage.
-    """
-    duties, deadline_ns = list(_duties(table, "sure", last, since, until)), lease_of(table).failover_deadline_ns
-    for duty in duties:
-        if _gray(table, "sure", duty.since):
-            yield duty._replace(uncertainties=[Uncertainty(GRAY_RIVAL, ("wait",))])
-        elif any(duty.since in measured_backoffs(table, host) for host in table.run.candidates):
-            yield duty._replace(uncertainties=[Uncertainty(TCP_BACKOFF, ("wait",))])
-        else:
-            yield duty
-    short = Intervals((duty.since, duty.until) for duty in duties if duty.until - duty.since <= deadline_ns)
-    between, uncertainties = Intervals(short.gaps(since, until)), [Uncertainty(INTERRUPTED, ("wait",))]
-    yield Duty(
-        frozenset(table.run.ensemble), since, until, 2 * deadline_ns, paused=between, uncertainties=uncertainties
-    )
-
-
-def _duties_of_store(table: Table, since: int, until: int) -> Iterator[Duty]:
-    """Yields the lock service's worst-case duties to become available again during an outage, in ns.
-
-    After each fault step it gets time to boot and converge, unless one of its servers has crashed.
-    """
-    run, failover_deadline_ns = table.run, lease_of(table).failover_deadline_ns
-    steps, own_ns = _steps(table, "sure").gaps(since, until), run.boot_deadline_ns + run.convergence_ns
-    short = Intervals(span for span in steps if span[1] - span[0] <= max(own_ns, failover_deadline_ns)) & _store_is_due(
-        table
-    )
-    between, uncertainties = Intervals(short.gaps(since, until)), [Uncertainty(NO_STORE, ("wait",))]
-    yield Duty(
-        frozenset(run.ensemble),
-        since,
-        until,
-        2 * max(own_ns, failover_deadline_ns),
-        paused=between,
-        uncertainties=uncertainties,
-    )
-    for start, end in steps:
-        for _, back_at in _store_is_due(table).within(start, end).spans[-1:]:
-            if table.when("crashed", of=frozenset(run.voters)).may.overlapping(start, end):
-                yield Duty(frozenset(run.ensemble), start, end, failover_deadline_ns)
-            elif end - start > failover_deadline_ns:
-                error_ns = sum(skew.error_ns(end) for skew in clock_faults(table, [], start, end) if skew.is_known)
-                yield Duty(frozenset(run.ensemble), start, back_at, own_ns + error_ns, uncertainties=uncertainties)
-
-
-@derived
-def _store_is_due(table: Table) -> Intervals:
-    """Returns when the lock service was not serving any candidate, although the verified faults allowed it to."""
-    return expected_able(table).where() - failover_possible(table, "sure") - table.when("unanswered").may
-
-
-def _duties(table: Table, faults: View, last: Op, since: int, until: int) -> Iterator[Duty]:
-    """Yields a duty for each uninterrupted part of an outage, in ns, in which a candidate was ready to take over.
-
-    `last` is the last work report before the outage. Nothing is required while its candidate is degraded. `faults`
-    selects certain or possible faults.
-    """
-    run, lease = table.run, lease_of(table)
-    clocks = clock_faults(table, [str(last.process)], last.time - lease.duration_ns, last.time)
-    deadline_ns = lease.failover_deadline_ns + sum(
-        skew.error_ns(last.time) for skew in clocks if skew.is_known or faults == "may"
-    )
-    for span in _undisturbed(table, faults).within(since, until):
-        for start, end, now in access(table, faults).within(*span):
-            ready = min(ready_at(table, faults, host, start) for host in now.able)
-            if ready < end and last.process not in _gray(table, faults, start):
-                choices = [frozenset([host, *(run.voters or run.candidates)]) for host in sorted(now.able)]
-                askers = min(choices, key=lambda hosts: dns.allowances(table, hosts).within(ready, end).length_ns)
-                yield Duty(frozenset(run.ensemble), ready, end, deadline_ns, askers=askers)
-
-
-def _gray(table: Table, faults: View, time: int) -> frozenset[str]:
-    """Returns the degraded candidates at `time`, including those that are only possibly down or isolated as well."""
-    return access(table, faults).at(time).gray | access(table, "sure").at(time).gray
-
-
-@derived
-def _undisturbed(table: Table, faults: View) -> Intervals:
-    """Returns when a failover was possible, with a gap at each fault step and each election in the lock service.
-
-    The gaps restart the timer.
-    """
-    elections = Intervals((since - 1, since) for _, extent in table.rows("leads") for since, _ in extent.recorded)
-    return failover_possible(table, faults) - _steps(table, faults) - elections
-
-
-@derived
-def _steps(table: Table, faults: View) -> Intervals:
-    """Returns the instant before each start, change or stop op of a fault that is not minor."""
-    return Intervals(
-        (op.time - 1, op.time)
-        for fault in table.faults
-        if not fault.had_no_effect and (sizes.large_effects(table, fault) or not fault.effects)
-        for step in fault.steps
-        if faults == "may" or (fault.started and step.outcome == "ok")
-        for op in step
-        if op is not None
-    )
+def _add_up(pieces: list[GapPiece]) -> bool:
+    """Returns True if the pieces of one gap use up more than two deadlines in all."""
+    return sum(piece.counted.length_ns / piece.deadline_ns for piece in pieces) > 2
 
 
 def _missing_recovery(table: Table) -> Iterator[Reason]:
@@ -233,7 +108,7 @@ def _missing_recovery(table: Table) -> Iterator[Reason]:
             yield Reason("no-recovery", message)
 
 
-def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
+def _report_violation(table: Table, findings: Findings, wait: GapPiece) -> None:
     """Adds a `failover-timeout` finding for an overdue wait, naming the candidates that could have taken over."""
     able, last = access(table, "may").at(wait.since).able, last_until(table.ops("act"), wait.since)
     outage_s = seconds(
@@ -250,16 +125,16 @@ def _report_violation(table: Table, findings: Findings, wait: DutyWait) -> None:
     ops = [table.ops_around(wait.since, wait.until)[0]]
     if last:
         ops.append(last.index)
-    finding = findings.add_wait(
-        FAILOVER_TIMEOUT, message, ops, wait._replace(duty=wait.duty._replace(hosts=able)), outage_s=outage_s
-    )
+    finding = findings.new_miss(FAILOVER_TIMEOUT, message, ops, wait, outage_s=outage_s)
+    finding.servers = sorted(able)
     if last and (fate := _fate_of_leader(table, str(last.process), wait)):
         finding.numbers[f"leader_{fate}"] = 1
     if remark := describe_unenforced(table.run):
         finding.advice = remark[0].upper() + remark[1:]
+    findings.append(finding, ())
 
 
-def _fate_of_leader(table: Table, leader: str, wait: DutyWait) -> str | None:
+def _fate_of_leader(table: Table, leader: str, wait: GapPiece) -> str | None:
     """Returns the old leader's certain state at the missed deadline: "stopped", "paused", "isolated", or else None."""
     time, peers = wait.overdue_at, set(table.run.voters or table.run.candidates) - {leader}
     if time in table.when("down", of=leader).sure:

@@ -45,6 +45,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol
 
+from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.conditions import Hosts, conditions, late_followers, parties
 from onethrone.checker.facts.dns import BACKOFF_MAX_NS
@@ -58,7 +59,6 @@ from onethrone.checker.plural import join_with_and
 from onethrone.checker.schema import RunOp
 from onethrone.checker.stuck_members import missing_members
 from onethrone.checker.tcp_backoff import silences_ms
-from onethrone.checker.waits import Duty
 from onethrone.checker.watch import (
     CONVERGED,
     DEADLINE_PASSED,
@@ -177,8 +177,8 @@ class LeaseFailoverWatch(Watch):
         spans = (span for host in table.run.candidates for span in backoffs(table, "may", host).within(0, FOREVER))
         return min(max([0, *(until - self._live.step_at for _, until in spans)]), BACKOFF_MAX_NS)
 
-    def _open_duties(self, run: RunOp, now_ns: int) -> list[tuple[Table, Duty, int]]:
-        """Returns the duty to take over, with its table and shortened deadline, if it is enforced and pending now."""
+    def _open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
+        """Returns the open failover gap, with its table and shortened deadline, if it is enforced and pending now."""
         table = self._live.table
         if (
             "failover" in run.unchecked
@@ -187,18 +187,18 @@ class LeaseFailoverWatch(Watch):
             or not _current_access(table).able
         ):
             return []
-        return [(table, self._duty_to_take_over(), _fast_deadline_ns(table))]
+        return [(table, self._failover_gap(), _fast_deadline_ns(table))]
 
     @property
     def _since(self) -> int:
         """The time of the last nemesis step, or of the last role change in the lock service if that is later, in ns."""
         return max(self._live.step_at, self._live.joined_at)
 
-    def _duty_to_take_over(self) -> Duty:
-        """Returns the duty to work as leader within the failover deadline, from when an able candidate is ready."""
+    def _failover_gap(self) -> Gap:
+        """Returns the open gap without a working leader, from when an able candidate is ready."""
         table, since = self._live.table, max(self._since, self._monitor.last_work_ns)
         ready = min(ready_at(table, "may", host, since) for host in _current_access(table).able)
-        return Duty(frozenset(table.run.ensemble), ready, FOREVER, lease_of(table).failover_deadline_ns)
+        return Gap(frozenset(table.run.ensemble), ready, FOREVER, lease_of(table).failover_deadline_ns)
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
         """Returns `CONVERGED` if the candidates have settled, `DEADLINE_PASSED` if time is up, or "" to wait."""
@@ -291,7 +291,7 @@ class LeaseFailoverWatch(Watch):
         types end sooner, except in the recovery phases.
         """
         fault_types = {fault.f for fault in table.faults_at(LAST)} or {NO_FAULT}
-        if not has_time_left(table, self._duty_to_take_over(), now_ns - MARGIN_NS):
+        if not has_time_left(table, self._failover_gap(), now_ns - MARGIN_NS):
             self._missed_under |= fault_types
             self._is_cut_short = False
             return True
@@ -361,8 +361,8 @@ def _awaits_store(table: Table) -> bool:
 
 def _store_has_time_left(table: Table, since: int, deadline_ns: int, now_ns: int) -> bool:
     """Returns True if the lock service has not yet had the time for a boot plus `deadline_ns`, counted from `since`."""
-    duty = Duty(_current_access(table).store, since, FOREVER, table.run.boot_deadline_ns + deadline_ns)
-    return has_time_left(table, duty, now_ns)
+    gap = Gap(_current_access(table).store, since, FOREVER, table.run.boot_deadline_ns + deadline_ns)
+    return has_time_left(table, gap, now_ns)
 
 
 def _targets(faults: Iterable[RecordedFault]) -> Hosts:

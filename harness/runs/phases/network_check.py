@@ -12,7 +12,7 @@ def find_network_problems(cluster: ConnectedHosts, system: System) -> dict[str, 
     """Tests the connections between the servers' hosts, and returns a description for each host that has a problem.
 
     Stop the servers first, because the test uses their ports. A lack of CPU time is not reported here, since the
-    history already records it (`checker.waits`).
+    history already records it (`checker.deadlines`).
     """
     if cluster.pods:  # a NetworkPolicy may block our test, and is part of the system under test
         return {}

@@ -1,0 +1,87 @@
+"""Measures the gaps in which a server stayed leader without a quorum, for `stepping-down`.
+
+A one-way partition is enough: a follower that receives no pings leaves, and a leader that receives no replies drops the
+follower.
+
+Example: n1 is isolated at 1 s, and reports LOOKING at 4.2 s with an error of 2 s. The gap is 5.2 s long, of which the
+last 4 s are uncertain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from onethrone.checker import cross_checks
+from onethrone.checker.deadlines.common import ReportedGap
+from onethrone.checker.deadlines.interface import GapRule
+from onethrone.checker.facts.conditions import (
+    conditions,
+)
+from onethrone.checker.facts.fact import IMPAIRING, Uncertainty, View
+from onethrone.checker.facts.intervals import ALWAYS, NEVER, Intervals
+from onethrone.checker.facts.table import Table
+from onethrone.checker.results import Reason
+
+
+class StepDownGap(ReportedGap):
+    """A period in which the only one of `hosts` may have led without a quorum."""
+
+    title = "`stepping-down`"
+
+    def contradictions(self, table: Table) -> Iterator[Uncertainty]:
+        """Yields the times at which the server may have stepped down without saying so."""
+        (host,) = self.hosts
+        advice = f"check {table.run.reports_from or 'how its log is parsed'}"
+        for span in _assumed_leader(table, host).within(*self.span) & self.maybe_met:
+            yield Uncertainty(Reason("not-reported", f"it did not report its state; {advice}"), ("wait",), *span)
+        for span in self.outside(self.maybe_met):
+            yield from cross_checks.evidence_of_step_down(table, host, *span)
+
+
+def gaps(table: Table) -> Iterator[StepDownGap]:
+    """Yields each period in which a server may have led without a quorum."""
+    for host in table.run.ensemble:
+        leading = table.when("established", of=host)
+        label = f"in which {host} stayed {table.run.words.leader} without a quorum"
+        maybe_met = ALWAYS - _alone(table, host, leading.sure, "sure")
+        for span in _alone(table, host, leading.may | _assumed_leader(table, host), "may"):
+            yield StepDownGap(frozenset([host]), *span, table.run.stepping_down_ns, label=label, maybe_met=maybe_met)
+
+
+def due(table: Table, host: str, roles: View) -> Intervals:
+    """Returns when a leader was certainly healthy and without a quorum. `roles` selects the view of its leadership."""
+    alone = _alone(table, host, table.when("established", of=host).seen(roles), "sure")
+    return alone and alone - table.when(*_EXEMPT, of=host).may
+
+
+def _assumed_leader(table: Table, host: str) -> Intervals:
+    """Returns when a server had stopped answering, and had last been the leader."""
+    if table.run.complete_reports is not False:
+        return NEVER
+    return table.when("assumed", of=host).may & table.when("leads", of=host).may
+
+
+def _alone(table: Table, host: str, leading: Intervals, faults: View) -> Intervals:
+    """Returns the times within `leading` at which `host` could not reach a quorum."""
+    return Intervals(
+        (since, until)
+        for span in leading.within(table.started_at, table.stopping_at)
+        for since, until, now in conditions(table, faults).within(*span)
+        if not now.has_quorum(host, now.voters)
+    )
+
+
+_EXEMPT: Final = (*IMPAIRING, "outsider")
+
+RULES = (
+    GapRule(
+        name="leader-impaired",
+        applies_to=StepDownGap,
+        effect="splits",
+        label="while the leader itself had a fault",
+        when="The leader is paused, degraded or shutting down, or may not be a member.",
+        allowance=lambda table, gap: table.when(*_EXEMPT, of=gap.hosts).sure,
+        uncertainty=lambda table, gap: table.when(*_EXEMPT, of=gap.hosts).may,
+    ),
+)

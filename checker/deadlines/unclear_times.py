@@ -1,0 +1,52 @@
+"""Finds out why it is uncertain when a gap or an allowance began or ended."""
+
+from __future__ import annotations
+
+from onethrone.checker.deadlines.interface import Gap
+from onethrone.checker.facts import sizes
+from onethrone.checker.facts.faults import RecordedFault
+from onethrone.checker.facts.intervals import Intervals, union
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.plural import join_with_and
+from onethrone.checker.results import Reason
+
+
+def why_unclear(table: Table, gap: Gap) -> Reason:
+    """Returns the first of the possible causes that the history shows during a gap. The last is the clock error."""
+    span = gap.span
+    if crashed := [host for host in table.hosts("crashed", *span) if host in table.hosts("voter", *span)]:
+        message = f"{', '.join(crashed)} had stopped without a verified fault to explain it"
+        return Reason("crashed", message, tuple(crashed))
+    if faults := [fault for fault in table.faults if _unconfirmed(table.root, fault).overlapping(*span)]:
+        return _describe_unconfirmed(faults)
+    if table.when("changing", "joining").may.overlapping(*span):
+        return Reason("uncertain", "a membership change was pending at the time")
+    if looping := [fact.host for fact, away in table.rows("absent") if len(away.may.overlapping(*span)) > 1]:
+        return Reason("crashed", f"{', '.join(looping)} kept exiting during that time", tuple(looping))
+    if table.run.known_limits is None and table.when("degraded", "clock", "disk").may.overlapping(*span):
+        return Reason("uncertain", "this history is too old to record how severe its faults were")
+    pending_ns = table.when("unanswered", "failing").may.within(*span).length_ns
+    if all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= gap.until):
+        slow = Reason("uncertain", "the hosts were slow to confirm that a fault had taken effect")
+        return gap.shortage(table).stall_reason or slow
+    return Reason("clock-error", "the hosts' timestamps are too imprecise to be sure")
+
+
+@derived
+def unconfirmed(table: Table) -> Intervals:
+    """Returns the times at which a fault may have been active, although no host ever confirmed that."""
+    return union(_unconfirmed(table.root, fault) for fault in table.faults)
+
+
+@derived
+def _unconfirmed(table: Table, fault: RecordedFault) -> Intervals:
+    extents = set(sizes.large_effects(table, fault).values())
+    return union(extent.may - extent.sure for extent in extents) - fault.pending("ok")
+
+
+def _describe_unconfirmed(faults: list[RecordedFault]) -> Reason:
+    if unverified := [f"{fault.f} {fault.name}" for fault in faults if not (fault.started and fault.healed)]:
+        return Reason("uncertain", f"an unverified fault may have been active ({', '.join(unverified)})")
+    fault = faults[0]
+    hosts = join_with_and(sorted(fault.healed))
+    return Reason("uncertain", f"{hosts} undid {fault.f} {fault.name} early, and it is unclear whether it was over")

@@ -1,0 +1,70 @@
+"""The gaps and the rules that only a primary and its replicas have (`checker.deadlines`)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from onethrone.checker.deadlines.interface import Gap, GapRule
+from onethrone.checker.deadlines.leaders import head_starts
+from onethrone.checker.deadlines.majority import where
+from onethrone.checker.deadlines.unclear_times import unconfirmed
+from onethrone.checker.deadlines.writes import WriteGap
+from onethrone.checker.facts.intervals import NEVER, Intervals, union
+from onethrone.checker.facts.table import Table
+
+
+@dataclass(frozen=True)
+class RewindGap(Gap):
+    """The period from a failover on, in which the diverged `old_primary` did not rejoin."""
+
+    title = "`not-rewound`"
+    old_primary: str
+
+
+def _cannot_rewind(table: Table, gap: RewindGap) -> Intervals:
+    faults = Intervals((fault.since, fault.until) for fault in table.faults if not fault.value.is_load)
+    without_primary = gap.outside(table.when("leads", of=gap.hosts - {gap.old_primary}).sure)
+    return faults | without_primary | table.when("leads", "stopped", of=gap.old_primary).may
+
+
+def _time_to_boot(table: Table, gap: RewindGap) -> Intervals:
+    is_booting = table.when("booting", of=gap.old_primary).may.touches(*gap.span)
+    return gap.extra(table.run.boot_deadline_ns - gap.deadline_ns) if is_booting else NEVER
+
+
+def _lacks_replicas(table: Table, gap: WriteGap) -> Intervals:
+    times = where(gap.expected(table), lambda majority: majority.is_read_only)
+    if table.run.replication and table.run.replication.replicas_required:
+        times |= union(head_starts(table).values())  # the primary may need a replica that is rejoining
+    return times
+
+
+RULES = (
+    GapRule(
+        name="too-few-replicas",
+        applies_to=WriteGap,
+        effect="splits",
+        label="while the primary lacked the replicas that it needs",
+        when="A [primary](#primaries) needs replicas to acknowledge a write, and faults leave too few, or a member is "
+        "in its [head start](#convergence).",
+        allowance=_lacks_replicas,
+        uncertainty=lambda table, gap: where(gap.certain(table), lambda majority: majority.is_read_only),
+    ),
+    GapRule(
+        name="cannot-rewind",
+        applies_to=RewindGap,
+        effect="splits",
+        label="with a fault or without another primary",
+        when="A fault is active, there is no other primary, or the old primary is stopped or still reports that role.",
+        allowance=lambda table, gap: _cannot_rewind(table, gap) - unconfirmed(table),
+        uncertainty=_cannot_rewind,
+    ),
+    GapRule(
+        name="rewind-boot",
+        applies_to=RewindGap,
+        effect="extends",
+        label="for its boot",
+        when="The old primary boots. The deadline is then at least `boot_s`.",
+        allowance=_time_to_boot,
+    ),
+)
