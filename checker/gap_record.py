@@ -88,5 +88,5 @@ def _steps(total_ns: int, terms: list[GapTerm], sign: int, digits: int) -> list[
         # Rounding the running total, instead of each term, keeps the printed sum correct.
         before_s, total_ns = rounded_s(total_ns), total_ns + sign * term.length_ns
         if change_s := abs(rounded_s(total_ns) - before_s):
-            phrases.append(f"{change_s:.{digits}f} s {term.label}{' (uncertain)' if term.is_uncertainty else ''}")
+            phrases.append(f"{'an uncertain ' if term.is_uncertainty else ''}{change_s:.{digits}f} s {term.label}")
     return [*phrases, f"{rounded_s(total_ns):.{digits}f} s"]

@@ -176,6 +176,24 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return worst_gaps(gap for result in self.results for gap in result.gaps)
 
     @property
+    def worst_gap_text(self) -> str:
+        """The sum for the gap that came closest to its deadline, or missed it by the most, or "" if there is none.
+
+        Also "" if the gap belongs to the worst finding, whose explanation has the sum, or if the run failed for
+        another reason and met every deadline.
+        """
+        for gap in self.gaps[:1]:
+            is_explained = any(finding.gap == gap for finding in self.findings[:1])
+            if not is_explained and (self.valid is not False or gap.outcome != "met"):
+                return self.describe_gap(gap)
+        return ""
+
+    def describe_gap(self, gap: GapRecord) -> str:
+        """Returns when and where a gap began, and its sum."""
+        where = "" if gap.group is None else f" in {self.group_name(gap.group)}"
+        return f"At {seconds(gap.since):.1f} s{where}: {gap.describe()}"
+
+    @property
     def without_leader(self) -> tuple[int, int] | None:
         """When the longest time without a leader began and ended, in ns; None if there never was a leader."""
         return self._span("leaderless_from_s", "longest_leaderless_s")

@@ -515,8 +515,8 @@ def _role_gaps(table: Table, must_elect: bool) -> list[tuple[Gap, int]]:
         gaps.append((gap, fast.convergence_ns))
     if "stepping-down" not in run.unchecked:
         for host in table.hosts("established", LAST):
-            for span in step_downs.due(table, host, "sure").overlapping(LAST, FOREVER):
-                gaps.append((Gap(frozenset([host]), *span, run.stepping_down_ns), fast.stepping_down_ns))
+            spans = step_downs.due(table, host, "sure").overlapping(LAST, FOREVER)
+            gaps += [(Gap(frozenset([host]), *span, run.stepping_down_ns), fast.stepping_down_ns) for span in spans]
     return gaps
 
 

@@ -65,10 +65,10 @@ class _Match(NamedTuple):
     times: Intervals
     is_uncertainty: bool
 
-    def term(self, times: Intervals, gap: Gap, label: str | None = None) -> GapTerm:
+    def term(self, times: Intervals, gap: Gap) -> GapTerm:
         """Returns the term of a sum that credits these times to the rule."""
         spans = times.within(*gap.span).spans
-        return GapTerm(self.rule.name, label or self.rule.label, times.length_ns, spans, self.is_uncertainty)
+        return GapTerm(self.rule.name, self.rule.label, times.length_ns, spans, self.is_uncertainty)
 
 
 @cache
@@ -198,7 +198,9 @@ def _split_terms(gap: Gap, piece: Gap, splits: list[_Match]) -> Iterator[GapTerm
     for side, since, until, edge in sides:
         if others := rest.within(since, until):
             split = max((one for one in splits if one.times.touches(edge, edge)), key=lambda one: one.times.length_ns)
-            yield split.term(others, gap, f"{side} a restart of the timer [{split.rule.name}]")
+            label = f"{side} the timer restarted ({split.rule.name})"
+            # These pieces are compared separately, so they have no spans to shade as allowed.
+            yield GapTerm(split.rule.name, label, others.length_ns, [], split.is_uncertainty)
 
 
 def _share_of_deadline(piece: GapPiece) -> float:

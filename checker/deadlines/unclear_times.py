@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts import sizes
 from onethrone.checker.facts.faults import RecordedFault
@@ -13,23 +15,27 @@ from onethrone.checker.results import Reason
 
 def why_unclear(table: Table, gap: Gap) -> Reason:
     """Returns the first of the possible causes that the history shows during a gap. The last is the clock error."""
+    return next(_causes(table, gap))
+
+
+def _causes(table: Table, gap: Gap) -> Iterator[Reason]:
     span = gap.span
     if crashed := [host for host in table.hosts("crashed", *span) if host in table.hosts("voter", *span)]:
         message = f"{', '.join(crashed)} had stopped without a verified fault to explain it"
-        return Reason("crashed", message, tuple(crashed))
+        yield Reason("crashed", message, tuple(crashed))
     if faults := [fault for fault in table.faults if _unconfirmed(table.root, fault).overlapping(*span)]:
-        return _describe_unconfirmed(faults)
+        yield _describe_unconfirmed(faults)
     if table.when("changing", "joining").may.overlapping(*span):
-        return Reason("uncertain", "a membership change was pending at the time")
+        yield Reason("uncertain", "a membership change was pending at the time")
     if looping := [fact.host for fact, away in table.rows("absent") if len(away.may.overlapping(*span)) > 1]:
-        return Reason("crashed", f"{', '.join(looping)} kept exiting during that time", tuple(looping))
+        yield Reason("crashed", f"{', '.join(looping)} kept exiting during that time", tuple(looping))
     if table.run.known_limits is None and table.when("degraded", "clock", "disk").may.overlapping(*span):
-        return Reason("uncertain", "this history is too old to record how severe its faults were")
+        yield Reason("uncertain", "this history is too old to record how severe its faults were")
     pending_ns = table.when("unanswered", "failing").may.within(*span).length_ns
     if all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= gap.until):
         slow = Reason("uncertain", "the hosts were slow to confirm that a fault had taken effect")
-        return gap.shortage(table).stall_reason or slow
-    return Reason("clock-error", "the hosts' timestamps are too imprecise to be sure")
+        yield gap.shortage(table).stall_reason or slow
+    yield Reason("clock-error", "the hosts' timestamps are too imprecise to be sure")
 
 
 @derived

@@ -171,6 +171,7 @@ def render(verdict: Verdict, explain: Callable[[ViolationRecord], Explanation] |
         guarantee = next(result.name for result in verdict.results if "account_s" in result.stats)
         times = [f"{label(guarantee, f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
         lines += ["", ", ".join(times).capitalize()]
+    lines += _worst_gaps(verdict, width)
     results = {result.name: result for result in verdict.results}
     for guarantee in dict.fromkeys(violation.guarantee for violation in verdict.worst_first):
         lines += ["", *_violations(results[guarantee], explain)]
@@ -197,6 +198,12 @@ def render(verdict: Verdict, explain: Callable[[ViolationRecord], Explanation] |
         lines += ["", "Notes:"] + [f"  - {note}" for note in verdict.notes]
     lines += ["", f"{plural(verdict.run['ops'], 'op')} over {verdict.run['length_s']} s in {verdict.run['history']}"]
     return "\n".join(lines) + "\n"
+
+
+def _worst_gaps(verdict: Verdict, width: int) -> list[str]:
+    """Returns a section with the sum for each guarantee's worst gap, after its name in a column of this width."""
+    sums = [f"  {one.name:<{width}}  {verdict.describe_gap(one.gaps[0])}" for one in verdict.results if one.gaps]
+    return ["", "The worst gap of each guarantee:", *sums] if sums else []
 
 
 def _uncounted_section(title: str, cases: list[ViolationRecord]) -> list[str]:

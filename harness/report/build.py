@@ -30,6 +30,7 @@ from onethrone.harness.report.applications import ApplicationLanes, application_
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.chart.connectivity import connectivity, table_of
 from onethrone.harness.report.chart.drawing import group_data, observed_period, run_data
+from onethrone.harness.report.chart.gaps import gap_data
 from onethrone.harness.report.chart.history_lines import TRUNCATION_MARK, HistoryLines
 from onethrone.harness.report.chart.lanes import Lanes
 from onethrone.harness.report.chart.messages import Messages, read_messages, undelivered
@@ -240,7 +241,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "data": run_data(timeline, lanes, opening, rows, _noted_on_page(noted), on_timeline)
         | group_data(timeline, list(run.lanes), lanes, links, outages)
         | {"hosts": list(run.lanes.values()), "ops": run.lines.columns()}
-        | {"clients": run.clients.columns(verdict.without_write)}
+        | {"clients": run.clients.columns(verdict.without_write), "gaps": gap_data(verdict.gaps, on_timeline)}
         | ({"applications": run.applications.data(verdict, timeline.now)} if verdict.applications else {})
         | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines

@@ -102,6 +102,7 @@ def conclusion(
         "Downtime": _downtime(verdict),
         "Requests": [downtime_text.describe_requests(application) for application in verdict.applications],
         "Outage": _outage(verdict),
+        "Worst gap": verdict.worst_gap_text,
         "Settings": _describe_settings(verdict),
         "Kubernetes": verdict.kubernetes,
         "Tested": tested,

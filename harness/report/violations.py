@@ -165,6 +165,7 @@ def headline(verdict: Verdict) -> dict[str, Any]:
         "headline": visible(verdict.headline or verdict.summary),
         "details": visible(verdict.details),
         "caveats": visible(verdict.caveats),
+        "worst_gap": visible(verdict.worst_gap_text),
         "dns": visible(verdict.dns_text),
         "reasons": [visible(reason) for reason in verdict.reasons],
         **({"fast_misses": misses} if misses else {}),
@@ -195,6 +196,7 @@ def guarantee_row(result: Result, explanations: Mapping[str, str], words: Vocabu
         if value is not None:
             label, text = _format_stat(name, value)
             stats.append((labels.get(name, in_own_words(label, words)), text))
+    stats += [("worst gap", visible(gap.describe())) for gap in result.gaps[:1]]
     reasons = [visible(reason) for reason in result.reasons]
     if (explanation := explanations.get(result.name)) and result.checked:
         stats.append(("how the deadline is calculated", explanation))

@@ -11,10 +11,12 @@ import itertools
 import json
 import re
 from collections.abc import Iterator, Mapping
+from importlib import import_module
 
 import msgspec
 
 from onethrone.checker import catalog, levels
+from onethrone.checker.deadlines import interface as deadlines
 from onethrone.checker.vocabulary import ZAB
 from onethrone.harness import Option
 from onethrone.harness.cli import commands
@@ -75,6 +77,7 @@ def tables() -> dict[str, list[Row]]:
         ],
         "| scenario | what happens to your application |": [(f"`{one.name}`", one.doc) for one in CLIENT_BASIC],
         "| guarantee | statement | violation codes |": list(_guarantees()),
+        "| rule | kind | effect | when it applies |": list(_gap_rules()),
         "| code | what happened | guarantee | level if enforced | level otherwise |": [
             (
                 f"`{code}`",
@@ -139,6 +142,15 @@ def _guarantees() -> Iterator[Row]:
         codes = [f"{', '.join(f'`{kind.code}`' for kind in kinds)} ({severity})" for severity, kinds in by_severity]
         link = f"[`{guarantee.name}`](../checker/{module.replace('.', '/')}.py)"
         yield link, ZAB.fill(guarantee.statement) + (" Opt-in." if guarantee.opt_in else ""), "; ".join(codes)
+
+
+def _gap_rules() -> Iterator[Row]:
+    """The table of allowances and uncertainties, under a heading row for each type of gap."""
+    rules = [rule for module in deadlines.MODULES for rule in import_module(f"onethrone.checker.{module}").RULES]
+    for title in dict.fromkeys(rule.applies_to.title for rule in rules):
+        yield "", "", "", f"**{title}**"
+        for rule in (rule for rule in rules if rule.applies_to.title == title):
+            yield f"`{rule.name}`", "allowance" if rule.allowance else "uncertainty", rule.effect, rule.when
 
 
 def _plan_tables() -> list[tuple[str, msgspec.Struct]]:

@@ -91,6 +91,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "", *, incidents: I
         f"## {text(system or view['run']['name'])}{text(seed)}: {word}",
         text(truncate(failure, SUMMARY_MAX)),
         text(truncate(verdict.summary, SUMMARY_MAX)),
+        _worst_gap(verdict),
         _policy_hint(verdict),
         "\n".join(["| guarantee | result |", "|---|---|", *rows]),
         *explanation,
@@ -102,6 +103,10 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "", *, incidents: I
         fenced([f"$ {rerun_command(resolve(path), options=verdict.policy_options)}"], "console"),
     ]
     return "\n\n".join(filter(None, parts)) + "\n"
+
+
+def _worst_gap(verdict: Verdict) -> str:
+    return f"**Worst gap:** {text(verdict.worst_gap_text)}" if verdict.worst_gap_text else ""
 
 
 def _policy_hint(verdict: Verdict) -> str:

@@ -190,6 +190,7 @@ const cardOf = (hit, whole) => {
       ['from', timestamp(hit.phase.t)],
       ['details', hit.phase.details],
     ]);
+  if (hit.sum) return card('Compared with its deadline', spanRows(hit.sum.a, hit.sum.b), hit.sum.text);
   if (hit.gap) return card(run.wording.gap, spanRows(...hit.gap));
   if (hit.leadership) return (run.lease ? workingCard : leadershipCard)(hit.leadership);
   if (hit.fault) return faultCard(hit.fault);

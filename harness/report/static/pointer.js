@@ -6,6 +6,7 @@ import { AXIS, BAR, PHASE, canvas, size } from './canvas.js';
 import { hideTip, pin, showTip } from './cards.js';
 import { lastAtMost } from './columns.js';
 import { faultAt } from './faults.js';
+import { gapAt } from './gaps.js';
 import { healthAt, isOnHealth } from './health.js';
 import { drawInstant, setInstant } from './instant.js';
 import { noteAt } from './notes.js';
@@ -33,7 +34,7 @@ const inLane = (lane, y, t) => {
   return k < 0 ? null : { lane, k };
 };
 /* Returns the *hit* at a point, or null. A hit is an object whose keys say what is there: violation, line,
-   message, blocked, health, member, phase, gap, leadership, fault, application or lane. */
+   message, blocked, health, member, phase, gap, sum, leadership, fault, application or lane. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
@@ -52,6 +53,8 @@ const findAt = (x, y) => {
   const fault = faultAt(x, y);
   if (fault) return { fault };
   if (isOnLeaders(y)) return leadershipOrOutage(y, t);
+  const sum = gapAt(x, y);
+  if (sum) return { sum };
   const inApplication = applicationAt(x, y);
   if (inApplication) return inApplication;
   const lane = run.lanes.find((l) => y >= l.y - 3 && y <= l.y + l.height);

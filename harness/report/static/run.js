@@ -52,6 +52,7 @@ export const run = {
   connectivity: null,
   lease: null, // lease.js
   membership: null, // membership.js
+  gaps: [], // gaps.js
   health: null, // health.js
   incident: null, // incident.js
   clients: null,

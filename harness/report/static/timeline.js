@@ -10,6 +10,7 @@ import { byId } from './elements.js';
 import { HARMS } from './findings.js';
 import { duration, timestamp } from './formatting.js';
 import { drawFaults, faultsTop, layoutFaults } from './faults.js';
+import { drawGaps, gapsMiddle, layoutGaps } from './gaps.js';
 import { drawLane, layoutLane } from './lanes.js';
 import { drawLeaderships } from './leaderships.js';
 import { drawOverlaps, isService, isStore } from './lease.js';
@@ -44,7 +45,7 @@ export const layoutTimeline = () => {
   size.gutter = size.width < 640 ? 58 : hasLongName ? 132 : 92;
   shortened.clear();
   leadersTop = layoutFaults(layoutNotes(layoutExplanation(SPANS_TOP + run.spanRows * SPAN + 3)));
-  let y = layoutApplications(leadersTop + BAR + 2 * GAP + 2);
+  let y = layoutApplications(layoutGaps(leadersTop + BAR + GAP) + GAP + 2);
   const firstStore = run.lanes.find(isBeside);
   for (const lane of run.lanes) y = layoutLane(lane, lane === firstStore ? y + GAP : y) + GAP;
   size.height = layoutClients(y + 4) + 4;
@@ -82,6 +83,7 @@ const drawGutter = () => {
   if (notesTop() !== null) drawName('notes', notesTop() + 8, colors.dim, 11);
   if (faultsTop() !== null) drawName('faults', faultsTop() + 8, colors.dim, 11);
   drawName(run.wording.row, leadersTop + BAR / 2, colors.dim, 11);
+  if (gapsMiddle() !== null) drawName('gaps', gapsMiddle(), colors.dim, 11);
   for (const lane of run.lanes) {
     const { name, label, system } = lane.host;
     const remark = label || system;
@@ -143,6 +145,7 @@ export const drawTimeline = () => {
   drawFaults();
   drawLeaderships(leadersTop);
   drawOverlaps(leadersTop);
+  drawGaps();
   drawApplications();
   drawClients();
   const leftOut = drawArrows();
