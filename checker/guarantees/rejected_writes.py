@@ -25,13 +25,13 @@ from collections.abc import Iterator
 from itertools import accumulate, takewhile
 from typing import Final
 
+from onethrone.checker.deadlines.writes import deadline_ns, writable_periods
 from onethrone.checker.facts import clients, disturbances, writes
-from onethrone.checker.facts.conditions import leaders
+from onethrone.checker.facts.conditions import certain_majority, leaders
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
-from onethrone.checker.guarantees import availability
 
 SECOND_NS: Final = 10**9
 SECONDS_MIN: Final = 10
@@ -84,7 +84,7 @@ def _counted(table: Table) -> Iterator[Attempt]:
     outage that is long enough for `availability` to report.
     """
     gaps = writes.served(table).gaps(table.started_at, table.stopping_at)
-    outages = Intervals(gap for gap in gaps if gap[1] - gap[0] > availability.deadline_ns(table.run))
+    outages = Intervals(gap for gap in gaps if gap[1] - gap[0] > deadline_ns(table.run))
     faulted, isolated = table.when(*EFFECTS, "absent").may, table.when("no-clients").may
     names = {f for f in clients.by_name(table) if clients.class_of(f, table.run) == "write"}
     for since, until, leader, members in _calm_periods(table):
@@ -108,10 +108,11 @@ def _counted(table: Table) -> Iterator[Attempt]:
 
 def _calm_periods(table: Table) -> Iterator[tuple[int, int, str, frozenset[str]]]:
     """Yields (start, end, leader, majority) for each period with an undisturbed, healthy majority and one leader."""
-    for majority, duty in availability.certain_duties(table):
-        if majority.is_gray:
+    for period in writable_periods(table, certain_majority(table)):
+        majority = certain_majority(table).at(period.since)
+        if majority is None or majority.is_gray:
             continue
-        for span in disturbances.trouble(table).gaps(duty.since, duty.until):
+        for span in disturbances.trouble(table).gaps(period.since, period.until):
             for since, until, hosts in leaders(table).within(*span):
                 if len(hosts) == 1 and hosts <= majority.hosts:
                     yield since, until, min(hosts), majority.hosts
