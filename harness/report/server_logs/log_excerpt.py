@@ -193,7 +193,8 @@ def _rows(logs: ServerLogs, index: int, kept: bytearray, proofs: set[tuple[Serve
         is_own = False
         for row, line in zip(rows, lines_of(file, rows), strict=False):
             flags = file.levels[row] + (ESTIMATED if line.estimated else 0) + (PROOF if (file, row) in proofs else 0)
-            is_own = (is_own and line.text[:1].isspace()) or logs.own_lines.includes(line.message)  # with its stack
+            if not line.text[:1].isspace():  # A stack trace is hidden along with its first line.
+                is_own = logs.own_lines.includes(file.host, line.message)
             if is_own and row not in with_ops:
                 flags += OWN
             prefix = line.text.removesuffix(line.message)

@@ -38,10 +38,15 @@ class OwnLines:
 
     def __init__(self) -> None:
         self._errors: Counter[str] = Counter()
+        self._servers: set[str | None] = set()
+        """The servers that our clients used. Elsewhere, as in an application's log, the same words are not ours."""
 
     def feed(self, op: Op) -> None:
-        """Counts the error that one of our clients got, if the op has one."""
-        if op.error and op.f in BUILT_IN:
+        """Notes the server and the error of an op by one of our clients."""
+        if op.f not in BUILT_IN:
+            return
+        self._servers.add(op.server)
+        if op.error:
             error = op.error[:LENGTH_MAX]
             if error in self._errors or len(self._errors) < ERRORS_MAX:
                 self._errors[error] += 1
@@ -55,8 +60,8 @@ class OwnLines:
                 counts[text] += count
         return {text for text, count in counts.items() if text and count >= ECHOES_MIN}
 
-    def includes(self, message: str) -> bool:
-        """Returns True if our polls or clients caused the line with this message."""
-        if _POLL.match(message) or _REQUEST.search(message):
+    def includes(self, host: str, message: str) -> bool:
+        """Returns True if our polls or clients made the host log this message."""
+        if _POLL.match(message):
             return True
-        return bool(self._echoes) and template(message) in self._echoes
+        return host in self._servers and (bool(_REQUEST.search(message)) or template(message) in self._echoes)

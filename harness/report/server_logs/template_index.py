@@ -78,18 +78,18 @@ class TemplateIndex:
                     if len(by_shape) == shapes_max or line.startswith(_THINNED):
                         self.incomplete.add(file.host)
                         return
-                    by_shape[shape] = self._template(line)
+                    by_shape[shape] = self._template(file.host, line)
                 yield by_shape[shape]
         except OSError:
             self.incomplete.add(file.host)
 
-    def _template(self, line: bytes) -> str | None:
+    def _template(self, host: str, line: bytes) -> str | None:
         """Returns a line's template, or None for a line to ignore."""
         text = masking.masked(decoded(line)).partition(PREFIX)[0]
         if text.startswith((" ", "\t", "Traceback ")) and log_layout.timestamp(line.lstrip()) is None:
             return None
         message = log_layout.message(text)
-        if self._own_lines.includes(message):
+        if self._own_lines.includes(host, message):
             return None
         return sys.intern(template(message, self._names)) or None
 

@@ -123,6 +123,13 @@ def test_our_own_lines_are_left_out_unless_the_error_is_rare(run: LoggedRun, err
     assert unusual(compare(run.write())) == expected
 
 
+def test_a_host_that_our_clients_never_use_keeps_its_errors(run: LoggedRun) -> None:
+    for number in range(10):
+        run.history.op(55 * S, 0, "fail", "create", number, server="n1", error="the server is read-only")
+    run.log("n2", "the server is read-only", 55)
+    assert unusual(compare(run.write())) == ["the server is read-only"]
+
+
 def test_secrets_are_masked(run: LoggedRun, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(masking, "_masks", [masking.Mask(["votes"])])
     run.log("n1", "wrong password votes", 55)
