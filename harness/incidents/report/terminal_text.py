@@ -83,6 +83,7 @@ def _guesses(main: LeaderGap | None, others: list[LeaderGap], view: IncidentView
     """Yields the guessed cause of the main gap, and then the time, length and guessed cause of each other gap."""
     if main:
         yield view.wording.cause(main)
+    yield view.wording.failed_failsafe()
     for gap in others:
         yield f"{view.clock.second(gap.since)} no leader for {gap_length(gap)}. {view.wording.cause(gap)}"
 
@@ -122,6 +123,7 @@ def render(path: Path, verdict: Verdict, incident: Incident | None = None) -> st
         _titled("Evidence:", [*proof_lines(path, verdict, view)]),
         _titled(f"{view.system}, {view.span}:", [*_leader_lines(view)]),
         _titled("Other events in the logs:", [*symptom_lines(view, verdict)]),
+        _titled("Guess:", [*filter(None, [view.wording.failed_failsafe()])]),
         _titled("Files:", [*file_lines(view)]),
         ["Servers:", *table(view.servers)] if view.servers else [],
         _titled("Assumptions:", [f"- {assumption}" for assumption in view.assumptions]),

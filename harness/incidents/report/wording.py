@@ -21,6 +21,8 @@ SHORT_NS = 1_000_000_000
 """A gap below this looks harmless."""
 EXCERPT_NS = 2_000_000_000
 """A shorter gap with no leader before it may be only the beginning of an excerpt."""
+FAILSAFE_NS = 60_000_000_000
+"""How long after an error of the lock service a failed request to a peer is taken for a failsafe check."""
 WORDS = ("", "at least ", "at most ", "about ", "an unknown time")
 """How `gap_length` marks an exact length, a minimum, a maximum, an estimate, and an unknown length."""
 SIGNS = ("", "≥ ", "≤ ", "≈ ", "unknown")
@@ -138,6 +140,8 @@ class Wording:
     def _leaders_headline(self) -> str:
         """Returns the headline for logs that show leaders but no notable gap."""
         incident, leader, last = self._incident, self._words.leader, self._incident.leaders[-1]
+        if failed := next((total.first for total in incident.symptoms if total.first.kind == "failover-failed"), None):
+            return self._group_sentence(failed.group, f"a failover failed at {self._clock.second(failed.time)}")
         if lost := next((own for own in reversed(incident.leaders) if own.ends_unseen), None):
             seen = f"{self.leader(lost)} was last seen as {leader} at {self._clock.second(lost.until or 0)}"
             return self._group_sentence(lost.group, f"{seen}; the logs do not show who was {leader} after that")
@@ -270,6 +274,17 @@ class Wording:
     def cause(self, gap: LeaderGap) -> str:
         """Returns a guess at why there was no leader, and what prolonged the gap. Label it as a guess."""
         return visible(" ".join([*self._cause(gap), *self._circumstances(gap)]))
+
+    def failed_failsafe(self) -> str:
+        """Returns a guess about a server that reached neither its lock service nor a peer, or "" if there is none."""
+        losses = [total for total in self._incident.symptoms if total.first.kind == "store-lost"]
+        for clue in (total.first for total in self._incident.symptoms if total.first.kind == "failure"):
+            peer, own = clue.peer or clue.peer_name, (loss for loss in losses if loss.first.host == clue.host)
+            if peer and any(loss.first.time <= clue.time <= loss.last_time + FAILSAFE_NS for loss in own):
+                return visible(
+                    f"{clue.host} could not reach the lock service, and its failsafe check of {peer} failed."
+                )
+        return ""
 
     def _cause(self, gap: LeaderGap) -> Iterator[str]:
         """Yields the one sentence that states the cause of a gap."""

@@ -117,6 +117,21 @@ def test_a_lost_dcs_and_a_failed_failsafe_check_are_quoted(tmp_path: Path, endin
     assert '10:00:16 a.log: "Request failed to c: POST' in text
 
 
+@pytest.mark.parametrize(("at", "is_guessed"), [("00:16", True), ("00:05", False), ("30:00", False)])
+def test_a_failed_request_soon_after_a_lost_dcs_is_a_failsafe_check(tmp_path: Path, at: str, is_guessed: bool) -> None:
+    lines = ["00:12 ERROR: Error communicating with DCS", f"{at} WARNING: Request failed to c: POST http://c/patroni"]
+    shown = rows(import_texts(tmp_path, {"a": log(PATRONI, LEADS, *sorted(lines))}))
+    assert (
+        shown.get("Guess") == "a could not reach the lock service, and its failsafe check of c failed."
+    ) == is_guessed
+
+
+def test_a_failed_manual_failover_is_the_headline(tmp_path: Path) -> None:
+    abort = "00:05 -failover-abort-slave-timeout master carts 10.9.0.1 6379"
+    shown = rows(import_texts(tmp_path, {"s1": log(SENTINEL, *MANUAL_FAILOVER, abort)}))
+    assert shown[""] == "A failover failed at 10:00:05."
+
+
 def test_a_manual_failover_without_an_end_is_the_headline(tmp_path: Path) -> None:
     shown = rows(import_texts(tmp_path, {"s1": log(SENTINEL, *MANUAL_FAILOVER)}))
     assert shown[""].startswith("A manual failover to 10.9.0.2:6379 began at 10:00:00, but the logs end without")
