@@ -15,6 +15,9 @@ connection have different ids, and no journal says which ids belong together. Th
 3.  Times are the run's: a server's own clock, mapped by the transitions that the history has (`server.ClockMap`).
     Where that puts an arrival before its sending, the arrival is moved to the sending.
 
+A replay costs as much as running the servers, and cannot start in the middle. So the simulator passes each step to a
+`MessageRecorder` as it happens, with its true time, and saves the result (`saved_messages`).
+
 What cannot be known:
 
 *   whether a message that never arrived had left its host.  Its bytes may have waited in a buffer; and what a server
@@ -31,7 +34,7 @@ What cannot be known:
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -40,9 +43,9 @@ from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.replay.run import journals, read_history
 from onethrone.harness.replay.server import JOURNAL, ClockMap, RecordedTransitions, ReplayedStep, replay_host
-from onethrone.node.agent.journal import JournalStep, Start
+from onethrone.node.agent.journal import JournalStep
 from onethrone.node.protocol import describe
-from onethrone.node.protocol.events import Accepted, Connected, Dial, Lost, Received, Send
+from onethrone.node.protocol.events import Accepted, Connected, Dial, Effect, Event, Lost, Received, Send
 from onethrone.node.wire import packets
 from onethrone.node.wire.frames import WireError
 from onethrone.node.wire.messages import (
@@ -59,6 +62,8 @@ VOTE, INTRODUCTION, SNAPSHOT = "vote", "introduction", "snapshot"
 """Values of `ReplayedMessage.kind`. For a quorum packet, the kind is its name, such as "LEADERINFO"."""
 JOURNALS_BYTES_MAX = 64_000_000
 """Maximum size of a run's journals together. Replaying an input of 200 bytes takes about 0.1 ms."""
+RECORDED_INPUTS_MAX = 500_000
+"""The same limit for a `MessageRecorder`, as a number of inputs."""
 _MAPPING_NS = 2_000_000
 """How much later than its acceptance a dial may appear, because mapping the clocks has errors."""
 _SKEW_NS = 2_000_000_000
@@ -181,6 +186,30 @@ def exchange(run: Path) -> Exchange:
     return result
 
 
+class MessageRecorder:
+    """Collects the messages of servers while they run. `names` has each server's host, by its sid."""
+
+    def __init__(self, names: dict[int, str]) -> None:
+        self._descriptions: dict[tuple[str, str, str], int] = {}
+        self._trackers = {host: _ConnectionTracker(host, names, self._descriptions) for host in names.values()}
+        self._inputs = 0
+
+    def record(self, host: str, time_ns: int, event: Event | None, effects: Sequence[Effect]) -> None:
+        """Records the next input in a server's journal, at this time of the run. `event` is None for a start."""
+        self._inputs += 1
+        if self._inputs <= RECORDED_INPUTS_MAX:
+            self._trackers[host].record(time_ns, event, effects)
+
+    def exchange(self) -> Exchange | None:
+        """Returns all messages so far, or None if there were too many to keep."""
+        if self._inputs > RECORDED_INPUTS_MAX:
+            return None
+        result = Exchange(list(self._trackers), descriptions=list(self._descriptions))
+        ends = [end for tracker in self._trackers.values() for end in tracker.ends]
+        _match_messages(result, ends, dict.fromkeys(result.hosts, _FOREVER))
+        return result
+
+
 # ---- one server's ends of its connections ----------------------------------------------------------------------------
 
 
@@ -192,12 +221,11 @@ class _MessageColumns:
     def __init__(self) -> None:
         self.times, self.lines, self.descriptions, self.fingerprints = array("q"), array("L"), array("L"), array("q")
 
-    def add(self, now: int, line: int, description: int, fingerprint: int) -> None:
-        """Appends a message: its time, journal line, index of its description, and fingerprint."""
+    def add(self, now: int, line: int, message: WireMessage) -> None:
+        """Appends a message's time, journal line and fingerprint. Only the sender also keeps its description."""
         self.times.append(now)
         self.lines.append(line)
-        self.descriptions.append(description)
-        self.fingerprints.append(fingerprint)
+        self.fingerprints.append(_fingerprint(message))
 
     def begins_with(self, other: _MessageColumns, is_truncated: bool) -> bool:
         """Returns True if `other`'s messages are a prefix of these. If our journal `is_truncated`, it may be longer."""
@@ -244,12 +272,15 @@ class _ConnectionTracker:
 
     def __call__(self, step: ReplayedStep) -> None:
         """Records the connections and messages in one replayed step."""
-        now = self.now = step.entry.now
-        line = self.line = step.line
-        if isinstance(step.entry, Start):
+        self.record(step.entry.now, step.entry.event if isinstance(step.entry, JournalStep) else None, step.effects)
+
+    def record(self, now: int, event: Event | None, effects: Sequence[Effect]) -> None:
+        """Records the connections and messages of the server's next input. `event` is None for a start."""
+        self.now = now
+        line = self.line = self.line + 1
+        if event is None:
             self._open = {}
-        event = step.entry.event if isinstance(step.entry, JournalStep) else None
-        if isinstance(event, Accepted):
+        elif isinstance(event, Accepted):
             self._begin(event.conn, _ConnectionEnd(self.host, "", event.port, now, line, dialed=False, up=True))
         elif isinstance(event, Connected) and event.conn in self._open:
             self._open[event.conn].up = True
@@ -259,16 +290,16 @@ class _ConnectionTracker:
                 end.refused = (now, line, event.reason)
         elif isinstance(event, Received) and event.conn in self._open:
             end = self._open[event.conn]
-            end.received.add(now, line, self._description_index(event.message), _fingerprint(event.message))
+            end.received.add(now, line, event.message)
             end.peer = end.peer or self._names.get(_introduced_sid(event.message), "")
-        for effect in step.effects:
+        for effect in effects:
             if isinstance(effect, Dial):
                 peer = self._names.get(effect.sid, "")
                 self._begin(effect.conn, _ConnectionEnd(self.host, peer, effect.port, now, line, dialed=True, up=False))
             elif isinstance(effect, Send) and effect.conn in self._open:
-                self._open[effect.conn].sent.add(
-                    now, line, self._description_index(effect.message), _fingerprint(effect.message)
-                )
+                sent = self._open[effect.conn].sent
+                sent.add(now, line, effect.message)
+                sent.descriptions.append(self._description_index(effect.message))
 
     def _begin(self, conn: int, end: _ConnectionEnd) -> None:
         """Starts to track a new connection end under the id `conn`."""

@@ -21,6 +21,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.loading import load
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.plan import generated_schedule
+from onethrone.harness.replay import saved_messages
 from onethrone.harness.results import run_op
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clients import SimulatedClients
@@ -253,6 +254,8 @@ class _Simulation:
             self.execute()
         finally:
             world.close()
+        if save_to is not None and (messages := world.recorder.exchange()):
+            saved_messages.write(save_to, messages)
         return SimulatedRun(
             seed=self.seed,
             servers=len(self.names),

@@ -21,6 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from onethrone.harness.replay.messages import MessageRecorder
 from onethrone.harness.simulator.clock import MS, SECOND, SimulatedClock
 from onethrone.harness.simulator.event_queue import Event
 from onethrone.harness.simulator.network import Network
@@ -87,6 +88,7 @@ class World(Topology):
         """The current second, and the number of steps at its start."""
         self.random = random.Random(f"world {seed}")
         self.bug = ""
+        self.recorder = MessageRecorder({})
         self.code_version = ""
         rng = random.Random(f"clocks {seed}")
         hosts: dict[str, SimulatedHost] = {}
@@ -161,6 +163,7 @@ class World(Topology):
                 code=self.code_version,
                 follows=follows,
             )
+            self.recorder.record(host.name, self.now, None, effects)
         self.perform(process, effects)
 
     def emit(self, host: SimulatedHost, f: str, value: Any) -> None:
@@ -278,6 +281,7 @@ class World(Topology):
             return
         if host.journal is not None:
             host.journal.step(now, event, effects)
+            self.recorder.record(host.name, self.now, event, effects)
         if effects:
             self.perform(process, effects)
 
@@ -441,6 +445,7 @@ class World(Topology):
     def open_logs(self, folder: Path) -> None:
         """Opens a journal and a log file for each server, in one subfolder of `folder` per host."""
         self.code_version = code_version()
+        self.recorder = MessageRecorder({host.config.sid: host.name for host in self.hosts.values()})
         for host in self.hosts.values():
             (folder / host.name).mkdir(exist_ok=True)
             host.journal = ServerJournalWriter(str(folder / host.name / "journal.jsonl"))

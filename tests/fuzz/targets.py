@@ -95,6 +95,7 @@ def _report(box: Box) -> list[str]:
         "history.jsonl",
         "n1/journal.jsonl",
         "n2/journal.jsonl",
+        "messages.json",
         "results.json",
         "plan.toml",
         "schedule.json",

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
+from onethrone.harness.replay import saved_messages
 from onethrone.harness.replay.messages import Exchange, exchange
 from onethrone.harness.replay.server import JOURNAL
 from onethrone.harness.report.columns import StringTable, column
@@ -51,18 +52,18 @@ class Messages(NamedTuple):
 
 
 def read_messages(folder: Path | None, hosts: list[str], violations: list[Span]) -> Messages:
-    """Reads the messages from the server journals in a run's folder, and selects those for the page.
+    """Reads the messages in a run's folder, or replays its journals, and selects those for the page.
 
     `violations` has the period of each violation. If the journals are missing or unreadable, the result says so.
     """
     if folder is None or next(folder.glob(f"*/{JOURNAL}"), None) is None:
         return Messages(columns(Exchange([]), hosts, []) | {"why": NO_JOURNALS}, [], None)
     try:
-        traffic = exchange(folder)
+        traffic = saved_messages.read(folder) or exchange(folder)
     except (UsageError, OSError) as error:
         why = visible(_without_path(error))
         return Messages(columns(Exchange([]), hosts, []) | {"why": why}, [f"Messages: {why}"], None)
-    notes = [f"Messages: {note}." for note in traffic.notes]
+    notes = [visible(f"Messages: {note}.") for note in traffic.notes]
     chosen = _choose(traffic, violations)
     if len(chosen) < len(traffic):
         notes.append(

@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.replay import messages
+from onethrone.harness.replay import messages, saved_messages
 from onethrone.harness.replay.messages import Exchange, ReplayedMessage, exchange
+from onethrone.harness.report.chart.messages import read_messages
 from onethrone.harness.simulator.network import Network
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -70,13 +71,12 @@ def test_every_message_that_a_simulated_network_carried_is_found_with_both_its_e
 ) -> None:
     carried = Traffic(monkeypatch)
     simulate(seed, bug=bug, schedule=schedule, settings=SimulatorSettings(duration_s=35), save_to=tmp_path)
-    exchanged = exchange(tmp_path)
-    arrived = Counter(
-        (m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in exchanged if m.received_line is not None
-    )
-    assert arrived.total() > 500
-    assert arrived == carried.arrived
-    assert exchanged.notes == []
+    assert carried.arrived.total() > 500
+    for exchanged in (exchange(tmp_path), saved_messages.read(tmp_path)):
+        assert exchanged is not None
+        arrived = [(m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in exchanged if m.received_line]
+        assert Counter(arrived) == carried.arrived
+        assert exchanged.notes == []
 
 
 @pytest.fixture(scope="module")
@@ -218,3 +218,15 @@ def test_a_run_whose_messages_cannot_be_reconstructed_is_refused_with_the_reason
     bare.mkdir()
     with pytest.raises(UsageError, match="do not write a journal"):
         exchange(bare)
+
+
+def test_the_report_replays_the_journals_only_without_valid_saved_messages(run: Path, tmp_path: Path) -> None:
+    copy = Path(shutil.copytree(run, tmp_path / "copy"))
+    saved = saved_messages.read(copy)
+    assert saved is not None
+    count, saved.rows = len(saved), saved.rows[:1]
+    saved_messages.write(copy, saved)
+    assert read_messages(copy, saved.hosts, []).exchange == saved
+    saved.descriptions.clear()
+    saved_messages.write(copy, saved)
+    assert len(read_messages(copy, saved.hosts, []).exchange or ()) == count
