@@ -168,7 +168,8 @@ class LogComparer:
     def _silent_hosts(self, period: FailoverPeriod, steps: Sequence[LoggedStep]) -> list[str]:
         """Returns the hosts that could have logged a message, or [] if one of them may have done so unseen."""
         timeline, authors = self._timeline, {step.author for step in steps}
-        everyone = [*timeline.transitions, *(timeline.run.services if timeline.run else ())]
+        services = timeline.run.services if timeline.run else {}
+        everyone = [*timeline.transitions, *services]
         hosts = [host for host in everyone if baseline.author_of(timeline, host, period) in authors]
         uptimes_ns = {host: failover_periods.longest_uptime_ns(timeline, host, period) for host in hosts}
         if any(uptimes_ns[host] and host not in self._index.complete for host in hosts):
