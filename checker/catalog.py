@@ -12,7 +12,7 @@ that takes a name or a code handles unknown values without raising.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import cache
 from importlib import import_module
 from types import ModuleType
@@ -72,7 +72,8 @@ def guarantees() -> Mapping[str, Guarantee]:
     """
     declared = [_declared_in(import_module(f"onethrone.checker.{module}")) for module in MODULES]
     names = [guarantee.name for guarantee in declared]
-    codes = [kind.code for guarantee in declared for kind in guarantee.violation_types]
+    codes = [kind.code for guarantee in declared for kind in guarantee.violation_types if not kind.causes]
+    codes += {kind.code for guarantee in declared for kind in guarantee.violation_types if kind.causes}
     if repeated := {word for words in (names, codes) for word in words if words.count(word) > 1}:
         raise ValueError(f"more than one guarantee declares {', '.join(sorted(repeated))}")
     return dict(zip(names, declared, strict=True))
@@ -132,17 +133,33 @@ def rank(name: str) -> int:
 
 
 @cache
+def _declared_types() -> Mapping[tuple[str, str], ViolationType]:
+    """Returns the violation types of all built-in guarantees by (guarantee, code), worst first."""
+    kinds = [(name, kind) for name, guarantee in guarantees().items() for kind in guarantee.violation_types]
+    kinds.sort(key=lambda pair: (get_args(Severity).index(pair[1].severity), pair[1].rank))
+    return {(name, kind.code): kind for name, kind in kinds}
+
+
+@cache
 def violation_types() -> Mapping[str, ViolationType]:
-    """Returns the violation types of all built-in guarantees by code, worst first."""
-    kinds = [kind for guarantee in guarantees().values() for kind in guarantee.violation_types]
-    kinds.sort(key=lambda kind: (get_args(Severity).index(kind.severity), kind.rank))
-    return {kind.code: kind for kind in kinds}
+    """Returns the violation types by code, worst first. A shared code has the type of its first guarantee."""
+    return {code: kind for (name, code), kind in _declared_types().items() if name == guarantee_of(code)}
 
 
-def guarantee_of(code: str) -> str | None:
-    """Returns the name of the built-in guarantee that reports violations with this code, or None."""
-    kind = violation_types().get(code)
-    return next((name for name, guarantee in guarantees().items() if kind in guarantee.violation_types), None)
+def type_of(guarantee: str, code: str) -> ViolationType | None:
+    """Returns the type of one guarantee's violations with this code, or None if the code is not built in."""
+    return _declared_types().get((guarantee, code)) or violation_types().get(code)
+
+
+def guarantees_with(code: str) -> list[str]:
+    """Returns the names of the built-in guarantees that report violations with this code, or "CODE:CAUSE"."""
+    kinds = ((name, _declared_types().get((name, code.partition(":")[0]))) for name in guarantees())
+    return [name for name, kind in kinds if kind and code in kind.names]
+
+
+def guarantee_of(code: str, prefer: Collection[str] = ()) -> str | None:
+    """Returns the built-in guarantee that reports this code, or None. Of several, one in `prefer` goes first."""
+    return min(guarantees_with(code), key=lambda name: name not in prefer, default=None)
 
 
 def severity_of(code: str) -> Severity | None:
@@ -157,8 +174,8 @@ def title_of(code: str) -> str:
 
 def impact_rank(guarantee: str, code: str) -> tuple[int, int]:
     """Returns a sort key that puts the worst type of violation first."""
-    codes = list(violation_types())
-    return codes.index(code) if code in codes else len(codes), rank(guarantee)
+    order, key = list(_declared_types()), (guarantee_of(code, [guarantee]) or "", code)
+    return order.index(key) if key in order else len(order), rank(guarantee)
 
 
 # ---- other names -----------------------------------------------------------------------------------------------------

@@ -14,12 +14,12 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker import application as rules
+from onethrone.checker import application_ledger
 from onethrone.checker.application import ROLE_LAG_NS, TestedApplication
 from onethrone.checker.cluster_share import cluster_recovered_at, failed_share, failovers
 from onethrone.checker.facts import applications
 from onethrone.checker.facts.outages import Outage, commonest_error, sent
 from onethrone.checker.facts.table import Table
-from onethrone.checker.guarantees import application_writes
 
 
 class ApplicationOutage(msgspec.Struct, frozen=True):
@@ -66,13 +66,13 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
     name, written = application.via, table.written
     requests = sent(applications.requests(table, name))
     succeeded = sum(1 for request in requests if request.is_ok)
-    lost, duplicated = application_writes.lost_writes(table, name), application_writes.duplicate_writes(table, name)
+    counts, has_list = application_ledger.account(table, name).counts, applications.final_list(table, name) is not None
     return ApplicationSummary(
         name,
         succeeded,
         len(requests) - succeeded,
-        None if lost is None else len(lost),
-        None if duplicated is None else len(duplicated),
+        counts.lost if has_list and not counts.unverified else None,
+        counts.duplicated if has_list else None,
         [_describe(written, application, outage) for outage in rules.outages_of(written, application)],
     )
 

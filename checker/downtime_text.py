@@ -88,12 +88,11 @@ def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
         start = f"{cluster} kept serving"
         return start if outage.is_over else f"{start}; {name} never recovered"
     start = f"{cluster} recovered in {_format(cluster_ns)}"
-    if outage.is_over:
-        return (
-            f"{start}; {name} needed another {_format(own_ns)}" if own_ns else f"{start}; {name} needed no extra time"
-        )
     if own_ns:
-        return f"{start}; {name} was still down {_format(own_ns)} later, when the run ended"
+        later = f"was still down {_format(own_ns)} later, when the run ended"
+        return f"{start}; {name} {f'needed another {_format(own_ns)}' if outage.is_over else later}"
+    if outage.is_over:  # the cluster's own outage may have gone on, so its length is not known here
+        return f"{cluster} was unavailable too; {name} needed no extra time"
     return f"{cluster} had not recovered either when the run ended"
 
 

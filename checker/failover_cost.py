@@ -7,7 +7,7 @@ they exceed the limits in `schema.Deadlines`.
 The rules:
 
 1.  An acknowledged write is *lost* if it is missing from a final read of the primary. Without such a read, nothing is
-    counted. Writes that are only missing from a replica are checked by `catch-up`.
+    counted (`checker.client_writes`). Writes that are only missing from a replica are checked by `catch-up`.
 2.  Lost writes belong to the same *window* while they are at most twice the client timeout apart.
 3.  A server is a second primary if it acknowledges a write that was sent after the new primary had acknowledged a
     write. It must have been primary without a break since the new primary's write was sent, so that a new promotion
@@ -27,25 +27,13 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from onethrone.checker.facts import lost_leaders, replicas, values, writes
+from onethrone.checker.facts import lost_leaders, replicas, writes
 from onethrone.checker.facts.fact import Extent, Fact
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
 from onethrone.checker.results import ViolationRecord, seconds
-
-
-class LossWindow(NamedTuple):
-    """Lost writes in close succession: their `acknowledgements`, and `since` when the first was sent, in ns."""
-
-    since: int
-    acknowledgements: list[Op]
-
-    @property
-    def length_s(self) -> float:
-        """The time from sending the first lost write until the last lost write was acknowledged."""
-        return seconds(self.acknowledgements[-1].time - self.since)
 
 
 class SplitBrain(NamedTuple):
@@ -62,62 +50,6 @@ class SplitBrain(NamedTuple):
         return seconds(self.old[-1].time - self.new.time - self.paused_ns)
 
 
-@derived
-def primary_reads(table: Table) -> list[values.Listing]:
-    """Returns the successful final reads that were answered by the server that was primary at the time."""
-    return [
-        read
-        for read in values.final_reads(table)
-        if read.answer.type == "ok" and read.answer.server == replicas.primaries(table).at(read.invoke.time)
-        if read.invoke.time in table.when("leads", of=read.answer.server).may
-    ]
-
-
-def has_final_primary_read(table: Table) -> bool:
-    """Returns True if the primary was read after the last fault, so that lost writes can be counted."""
-    last = {read.answer.index for reads in values.last_reads(table).values() for read in reads}
-    return any(read.answer.index in last for read in primary_reads(table))
-
-
-@derived
-def losses(table: Table) -> list[values.LostValues]:
-    """Returns the committed values that are missing from each final read of the primary."""
-    reads = {read.answer.index for read in primary_reads(table)}
-    return [loss for loss in values.losses(table) if loss.read.index in reads]
-
-
-def windows(table: Table, lost: Collection[int]) -> list[LossWindow]:
-    """Groups the `lost` values into windows of writes acknowledged at most two client timeouts apart."""
-    known, found = values.of(table), list[LossWindow]()
-    for ok in sorted((known.acknowledged[value] for value in lost), key=lambda op: op.index):
-        if not found or ok.time - found[-1].acknowledgements[-1].time > 2 * table.run.client_timeout_ns:
-            found.append(LossWindow(known.tried[ok.value].time, []))
-        found[-1].acknowledgements.append(ok)
-    return found
-
-
-def next_surviving_write(table: Table, window: LossWindow, lost: Collection[int]) -> Op | None:
-    """Returns the acknowledgement of the first write that was sent after a window began and was not lost.
-
-    The server that acknowledged it did not have the lost writes. Returns None if there is no such write.
-    """
-    known, first = values.of(table), window.acknowledgements[0]
-    later = (ok for value, ok in known.acknowledged.items() if known.tried[value].index > first.index)
-    return next((ok for ok in later if ok.server and ok.value not in lost), None)
-
-
-def was_lost_in_restart(table: Table, window: LossWindow, lost: Collection[int]) -> bool:
-    """Returns True if the primary lost a window's writes by restarting without its data, not by a failover.
-
-    No replication setting would have saved these writes.
-    """
-    last = next((ok for ok in reversed(window.acknowledgements) if ok.server), None)
-    kept = next_surviving_write(table, window, lost)
-    if last is None or kept is None or kept.server != last.server or kept.time < last.time:
-        return False
-    return table.when("absent", of=kept.server).may.touches(last.time, kept.time)
-
-
 def advice_on_unprovoked(table: Table, since: int, until: int) -> str | None:
     """Returns advice if a primary lost its role without a reason within one failover deadline of a period, or None.
 
@@ -129,12 +61,6 @@ def advice_on_unprovoked(table: Table, since: int, until: int) -> str | None:
             host, time_s = loss.tenure.host, seconds(loss.report.time)
             return f"First find out why {host} lost its role at {time_s:.1f} s, with no fault to explain it"
     return None
-
-
-def has_diverged(table: Table, lost: Collection[int]) -> bool:
-    """Returns True if some server's last read still contains one of the `lost` values."""
-    lists = (reads[-1].values for reads in values.last_reads(table).values())
-    return any(listed & values.as_ranges(lost) for listed in lists)
 
 
 @derived

@@ -224,21 +224,23 @@ class Findings:
 
         With `is_tolerated`, the finding is rated as if its guarantee were not enforced.
         """
-        return self._level_of(kind.code, self._result.checked and not is_tolerated) == "failure"
+        return self._level_of(kind.code, self._result.checked and not is_tolerated, kind.causes) == "failure"
 
-    def _level_of(self, code: str, is_ruled_out: bool) -> Level:
+    def _level_of(self, code: str, is_ruled_out: bool, causes: Iterable[str]) -> Level:
         """Returns the level that a proven finding with this code has in this run.
 
         `is_ruled_out` says whether an enforced guarantee forbids the finding. The user's warning policy applies too.
         """
-        return "statistic" if self._is_harmless else level_of(code, is_ruled_out, self._table.run.warning_policy)
+        if self._is_harmless:
+            return "statistic"
+        return level_of(code, is_ruled_out, self._table.run.warning_policy, causes)
 
     def _set_level(self, finding: ViolationRecord, is_ruled_out: bool) -> None:
         """Sets the level that a finding has if it is proven, and `is_promoted` if only `--fail-on` makes it a failure.
 
         `is_ruled_out` says whether an enforced guarantee forbids the finding.
         """
-        finding.level = self._level_of(finding.code, is_ruled_out)
+        finding.level = self._level_of(finding.code, is_ruled_out, finding.causes)
         finding.is_promoted = finding.level == "failure" and level_of(finding.code, is_ruled_out) != "failure"
 
     def _list(self, finding: ViolationRecord) -> None:

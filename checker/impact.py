@@ -50,6 +50,7 @@ class ImpactSentence(NamedTuple):
     """The number of listed findings of this type."""
     advice: str = ""
     """The `advice` of the worst of these findings."""
+    guarantee: str = ""
 
     @property
     def brief(self) -> str:
@@ -62,7 +63,7 @@ def by_badness(findings: Iterable[ViolationRecord]) -> list[ViolationRecord]:
     """Returns the findings worst first. A real violation comes before any warning that was promoted to a failure."""
 
     def badness(finding: ViolationRecord) -> tuple[float, ...]:
-        kind = catalog.violation_types().get(finding.code)
+        kind = catalog.type_of(finding.guarantee, finding.code)
         extent = () if kind is None else kind.extent(finding)
         rank = catalog.impact_rank(finding.guarantee, finding.code)
         return finding.is_promoted, *rank, *(-part for part in extent), finding.time
@@ -104,18 +105,18 @@ def impact_of(
             text = _FAULT_SENTENCES[code].format(name_servers(host for finding in same for host in finding.servers))
         else:
             text = _sentence(Phrases(same, by_name.get(guarantee) or Result(guarantee, False), words))
-        impact.append(ImpactSentence(text, code, number, len(same), same[0].advice))
+        impact.append(ImpactSentence(text, code, number, len(same), same[0].advice, guarantee))
         number += len(same)
     return impact
 
 
-def name_cluster(sentence: str, code: str, cluster: str) -> str:
+def name_cluster(sentence: str, code: str, cluster: str, guarantee: str = "") -> str:
     """Makes the cluster the subject of an impact sentence, unless that type of violation names its own subject.
 
     >>> name_cluster("Two leaders in term 1.", "two-leaders", "etcd")
     'etcd had two leaders in term 1.'
     """
-    violation_type = catalog.violation_types().get(code)
+    violation_type = catalog.type_of(guarantee, code)
     if violation_type is None or not violation_type.headline:
         return sentence
     return violation_type.headline.format(cluster=describe_cluster(cluster), impact=sentence[:1].lower() + sentence[1:])
@@ -139,9 +140,9 @@ def _sentence(phrases: Phrases) -> str:
         count += phrases.result.more_violations
     if worst.code.startswith(PREFIX):
         return f"Your guarantee {worst.guarantee} was violated{f' {count:,} times' if count > 1 else ''}."
-    if worst.code not in catalog.violation_types():  # from a version without codes, or a later one
+    violation_type = catalog.type_of(worst.guarantee, worst.code)
+    if violation_type is None:  # from a version without codes, or a later one
         return f"The {worst.guarantee} guarantee was violated."
-    violation_type = catalog.violation_types()[worst.code]
     text = violation_type.impact(phrases)
     if worst.explained_by == SETTING:
         text = f"No {phrases.words.leader} for {phrases.duration}, because {worst.setting} ruled out a failover"

@@ -14,12 +14,13 @@ guarantee", has a complete example.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, get_args
 
 from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.facts.table import Table
+from onethrone.checker.ledger import Account
 from onethrone.checker.results import Result, Severity, ViolationRecord
 from onethrone.checker.schema import RunOp
 from onethrone.checker.vocabulary import ZAB
@@ -58,6 +59,13 @@ class DeadlineSpec(NamedTuple):
     """The key in `Result.stats` of the longest time that counted against the deadline."""
 
 
+class Requirement(NamedTuple):
+    """What a run must have to test one type of finding, and the reason to give `otherwise` (`checker.fail_on`)."""
+
+    is_met: Callable[[Table, Result], object]
+    otherwise: str
+
+
 @dataclass(frozen=True, kw_only=True)
 class ViolationType:
     """One type of finding. `checker.levels` says whether it is a failure or a warning.
@@ -75,6 +83,8 @@ class ViolationType:
         extent: Returns a key that is greater for the worse of two violations. In a tie, the earlier violation is worse.
         data_fault_rule: How a data fault can explain such a violation. Without a rule, it counts despite data faults.
         needs_whole_run: Whether later ops can still explain such a violation, so that it never stops a run early.
+        requires: What a run needs to test it, if exercising its guarantee is not enough.
+        causes: The causes that its findings can have. Only a code with causes can belong to several guarantees.
     """
 
     code: str
@@ -88,6 +98,13 @@ class ViolationType:
     extent: Callable[[ViolationRecord], tuple[float, ...]] = lambda _: ()
     data_fault_rule: DataFaultRule | None = None
     needs_whole_run: bool = False
+    requires: Requirement | None = None
+    causes: tuple[str, ...] = ()
+
+    @property
+    def names(self) -> list[str]:
+        """The names by which `--fail-on` and `--accept` select it: its code, and "CODE:CAUSE" for each cause."""
+        return [self.code, *(f"{self.code}:{cause}" for cause in self.causes)]
 
     def __post_init__(self) -> None:
         """Raises ValueError if the code is malformed or the severity is unknown."""
@@ -124,6 +141,7 @@ class Guarantee:
         election: The kind of election that it applies to.
         per_group: Whether `check` is called with the table of each group. Otherwise it gets the table of the whole run.
         deadline: Its deadline, if systems state one.
+        accounts: Returns its part of the ledger of writes, even for a run that it does not apply to.
         stat_labels: Display labels for the keys of `Result.stats` that are not self-explanatory.
         condition: The timeline's label for a violation that lasts a while, such as "no agreement on a {leader}".
         held: Returns a clause for the summary of a passed run in which the guarantee held.
@@ -147,6 +165,7 @@ class Guarantee:
     election: ElectionKind = AMONG_SERVERS
     per_group: bool = True
     deadline: DeadlineSpec | None = None
+    accounts: Callable[[Table], Iterable[Account]] = lambda _: ()
     stat_labels: Mapping[str, str] = field(default_factory=dict)
     condition: str = ""
     held: Callable[[GuaranteeSummary], str] = lambda _: ""

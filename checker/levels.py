@@ -20,10 +20,12 @@ survive, or a setting that we only inferred.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Final, Literal, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Final, Literal, NamedTuple, get_args
 
 import msgspec
+
+from onethrone import _old_names
 
 Level = Literal["failure", "warning", "accepted", "statistic", "unproven"]
 
@@ -73,15 +75,30 @@ class WarningPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
     """The warnings that the user turned into failures or accepted. Each field lists codes, or `ALL`.
 
     A code that is named takes precedence over `ALL`, so `fail_on=("all",), accept=("lost-write",)` fails on every
-    warning except lost writes.
+    warning except lost writes. A code with a cause takes precedence over the plain code:
+
+    >>> policy = WarningPolicy(fail_on=("lost-write",), accept=("lost-write:cluster",))
+    >>> [policy.level_of_warning("lost-write", causes) for causes in (["cluster"], ["cluster", "unknown"])]
+    ['accepted', 'failure']
     """
 
     fail_on: tuple[str, ...] = ()
     accept: tuple[str, ...] = ()
 
-    def level_of_warning(self, code: str) -> Level:
-        """Returns "failure", "accepted" or "warning" for a warning with this code."""
-        for name in (code, ALL):
+    def __post_init__(self) -> None:
+        """Replaces the codes of earlier releases, which saved runs and scripts may still have."""
+        for field in self.__struct_fields__:
+            names = (new for name in getattr(self, field) for new in _old_names.CODES.get(name, (name,)))
+            msgspec.structs.force_setattr(self, field, tuple(dict.fromkeys(names)))
+
+    def level_of_warning(self, code: str, causes: Iterable[str] = ()) -> Level:
+        """Returns "failure", "warning" or "accepted" for a warning. Of several `causes`, the strictest one decides."""
+        names = _old_names.CODES.get(code) or [f"{code}:{cause}" for cause in causes] or [code]
+        return min(map(self._level_of_name, names), key=get_args(Level).index)
+
+    def _level_of_name(self, full_name: str) -> Level:
+        """Returns the level of a code, which may be followed by a colon and a cause."""
+        for name in (full_name, full_name.partition(":")[0], ALL):
             if name in self.fail_on:
                 return "failure"
             if name in self.accept:
@@ -107,14 +124,14 @@ class WarningPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
 NO_POLICY: Final = WarningPolicy()
 
 
-def level_of(code: str, is_ruled_out: bool, policy: WarningPolicy = NO_POLICY) -> Level:
+def level_of(code: str, is_ruled_out: bool, policy: WarningPolicy = NO_POLICY, causes: Iterable[str] = ()) -> Level:
     """Returns the level of a proven finding with this code, after the user's `policy` is applied.
 
     `is_ruled_out` says whether an enforced guarantee forbids the finding.
     """
     levels = LEVELS.get(code, VIOLATION)
     level = levels.if_ruled_out if is_ruled_out else levels.otherwise
-    return policy.level_of_warning(code) if level == "warning" else level
+    return policy.level_of_warning(code, causes) if level == "warning" else level
 
 
 def saved_violation_fails(code: str, *, is_enforced: bool, is_promoted: bool) -> bool:

@@ -19,15 +19,23 @@ append's own answer or follows the server's final `read-all`, or that only a CPU
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from operator import attrgetter
 from typing import NamedTuple
 
-from onethrone.checker import recovery
-from onethrone.checker.facts import cpu, values
+from onethrone.checker import fault_impact, ledger, recovery
+from onethrone.checker.facts import clients, cpu, lists, values
+from onethrone.checker.facts.fact import Proof
+from onethrone.checker.facts.forgetting.changes import DataChange
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.ledger import Account, Write
+
+RESTS_ON: tuple[Proof, ...] = ("presence", "lines")
+"""A line that is missing from the history could be a later list that has the lost append."""
 
 
 class MissingAppends(NamedTuple):
@@ -39,6 +47,72 @@ class MissingAppends(NamedTuple):
     """True if the appends are lost. False if the list may only be stale."""
 
 
+class ListLoss(NamedTuple):
+    """The acknowledged appends that one list lacks on any server, and the server's list that lacks the most."""
+
+    key: int
+    answers: set[int]
+    """The op index of each missing append's acknowledgement."""
+    worst: MissingAppends
+    proof: list[Op]
+    time: int
+    causes: list[DataChange]
+    is_certain: bool
+
+
+@derived
+def calls_by_key(table: Table) -> dict[int, list[ListCall]]:
+    """Returns the appends and reads of each list. Raises InvalidValue if an op is malformed."""
+    return lists.by_key(clients.merged(clients.by_name(table).get(f, []) for f in lists.NAMES))
+
+
+@derived
+def account(table: Table, inconsistent: frozenset[int]) -> Account:
+    """Returns the ledger's record of each acknowledged append. An `inconsistent` list has no last version to verify."""
+    missing = {index: loss for loss in losses(table, inconsistent) for index in loss.answers}
+    writes = []
+    for key, calls in calls_by_key(table).items():
+        last_lists = [call.returned or [] for call in _last_lists(calls).values()]
+        surviving = {value for returned in last_lists for value in returned}
+        repeated = {value for returned in last_lists for value, count in Counter(returned).items() if count > 1}
+        for call in calls:
+            if not call.value or call.last.type != "ok":
+                continue
+            write = Write(call.value, call.ops[0], call.last, "unverified", ledger.CLUSTER)
+            if loss := missing.get(call.last.index):
+                write.fate = "lost" if loss.is_certain else "unverified"
+            elif call.value in repeated:
+                write.fate = "duplicated"
+            elif call.value in surviving and key not in inconsistent:
+                write.fate = "found"
+            writes.append(write)
+    return Account("linearizable", ledger.OWN_CLIENTS, writes, noun="append")
+
+
+@derived
+def losses(table: Table, inconsistent: frozenset[int]) -> list[ListLoss]:
+    """Returns the loss of each list that lacks acknowledged appends, apart from the `inconsistent` lists."""
+    keys, found = calls_by_key(table), list[ListLoss]()
+    # A client that never returns a value is more likely to be broken than the system is to lose every append.
+    if not any(call.returned for calls in keys.values() for call in calls):
+        return found
+    for key, calls in keys.items():
+        if key in inconsistent or not (missing := list(missing_appends(table, calls))):
+            continue
+        worst = max(missing, key=lambda one: (one.is_proven, len(one.appends)))
+        answers = {call.last.index for one in missing if one.is_proven == worst.is_proven for call in one.appends}
+        proof = [*worst.last_list.ops, *worst.appends[0].ops]
+        time, causes = max(op.time for op in proof), fault_impact.causes_of_disorder(table, proof, calls[0].ops[0].time)
+        is_uncertain = causes or table.uncertainty(RESTS_ON, [worst.last_list.server], time, time)
+        found.append(ListLoss(key, answers, worst, proof, time, causes, worst.is_proven and not is_uncertain))
+    return found
+
+
+def _last_lists(calls: list[ListCall]) -> dict[str | None, ListCall]:
+    """Returns the last call in which each server returned the list."""
+    return {call.last.server: call for call in sorted(calls, key=attrgetter("until")) if call.returned is not None}
+
+
 def missing_appends(table: Table, calls: list[ListCall]) -> Iterator[MissingAppends]:
     """Yields the acknowledged appends that each server's last list lacks, given the calls on one key.
 
@@ -46,7 +120,7 @@ def missing_appends(table: Table, calls: list[ListCall]) -> Iterator[MissingAppe
     """
     catch_up_ns = recovery.deadline_ns(table.run)
     answered = sorted((call for call in calls if call.last.type == "ok"), key=attrgetter("until"))
-    last_lists = {call.last.server: call for call in answered if call.returned is not None}
+    last_lists = _last_lists(calls)
     surviving = {value for call in last_lists.values() for value in call.returned or ()}
     for host, last_list in last_lists.items():
         if host is None:

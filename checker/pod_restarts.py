@@ -14,13 +14,14 @@ from onethrone.checker.facts.kubelet import ContainerRun
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import ViolationType
+from onethrone.checker.interface import Requirement, ViolationType
 from onethrone.checker.kubelet_op import TEMPORARY_VOLUMES, KubeletProbe
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, format_duration, seconds
 
 PROBE_KILL = ViolationType(
     code="probe-kill",
+    requires=Requirement(lambda table, _: table.run.kubernetes, "the run was not on Kubernetes"),
     severity="medium",
     title="a probe killed a running server",
     impact=lambda of: f"A Kubernetes probe killed the running server in {of.servers}",

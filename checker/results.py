@@ -88,6 +88,8 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
 
     For a `lost-write`, the periods in which the lost writes were sent and acknowledged.
     """
+    causes: list[str] = []
+    """For a `lost-write`, who lost the writes (`checker.ledger`)."""
     level: Level = "failure"
     is_promoted: bool = False
     """Whether this would be a warning, and is a failure only because of `--fail-on`."""
@@ -99,6 +101,11 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """For a finding about one of the user's applications or services, its name."""
     gap: GapRecord | None = None
     """For a missed deadline, the sum that leads from the raw gap to this finding."""
+
+    @property
+    def names(self) -> list[str]:
+        """The names by which options select this finding: its code, and "CODE:CAUSE" for each of its causes."""
+        return [self.code, *(f"{self.code}:{cause}" for cause in self.causes)]
 
 
 class SettingResult(msgspec.Struct, frozen=True):

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from onethrone import _old_api
+from onethrone import _old_api, _old_names
 from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.imported import Imported
 from onethrone.checker.levels import NO_POLICY, WarningPolicy
@@ -245,7 +245,13 @@ class KnownLimit(
     """The affected port, or None for a fault that affects all ports."""
 
 
-RuledOut = Literal["lost-writes", "duplicate-writes"]
+def ruled_out(names: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the values of an application's `rules_out` in their current spelling, or raises ValueError."""
+    current = tuple(_old_names.RULED_OUT.get(name, name) for name in names)
+    for name in current:
+        if name not in ("lost-write", "duplicate-write"):
+            raise ValueError(f'rules_out can have "lost-write" and "duplicate-write", but not {name!r}')
+    return current
 
 
 class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -261,11 +267,15 @@ class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """How long a request may take. None if Onethrone waits as long as it takes."""
     max_downtime_s: Seconds | None = None
     """The longest downtime that the user accepts for one failover."""
-    rules_out: tuple[RuledOut, ...] = ()
+    rules_out: tuple[str, ...] = ()
     """The findings that fail the run instead of being warnings."""
     behind_service: bool = False
     """Whether it runs in the user's own pods, behind a Kubernetes Service. `host` then only sends the requests, and
     says nothing about which servers the application can reach."""
+
+    def __post_init__(self) -> None:
+        """Checks `rules_out`, and updates the spelling of older histories."""
+        msgspec.structs.force_setattr(self, "rules_out", ruled_out(self.rules_out))
 
 
 class RunOp(msgspec.Struct):

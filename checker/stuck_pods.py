@@ -8,11 +8,12 @@ from onethrone.checker.facts.intervals import union
 from onethrone.checker.facts.pod_startup import Obstacle
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
-from onethrone.checker.interface import ViolationType
+from onethrone.checker.interface import Requirement, ViolationType
 from onethrone.checker.results import format_duration, seconds
 
 POD_STUCK = ViolationType(
     code="pod-stuck",
+    requires=Requirement(lambda table, _: table.run.kubernetes, "the run was not on Kubernetes"),
     severity="high",
     title="a pod's manifests kept it from coming back",
     impact=lambda of: f"The manifests kept {of.servers} from coming back",

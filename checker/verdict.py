@@ -21,6 +21,7 @@ from onethrone.checker import (
     custom,
     dns_outages,
     downtime,
+    fail_on,
     failovers,
     fault_impact,
     group_results,
@@ -39,6 +40,7 @@ from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.impact import ImpactSentence, by_badness, impact_of, worst_first
 from onethrone.checker.interface import Guarantee
+from onethrone.checker.ledger import WriteCounts
 from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.loading import load, tabulate
 from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
@@ -116,6 +118,10 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The `--fail-on` and `--accept` options that this verdict needs, if they differ from those of the run."""
     applications: list[downtime.ApplicationSummary] = []
     """The downtime, lost writes and duplicate writes of each of the user's applications."""
+    writes: list[WriteCounts] = []
+    """The totals of the ledger of writes, for each writer that had a write acknowledged."""
+    tested_codes: list[str] = []
+    """The codes of the warnings that the run would have noticed (`checker.fail_on`)."""
     stopped_early: EarlyStop | None = None
     """When and why the run stopped injecting faults, if it skipped some."""
     kubernetes: list[str] = []
@@ -141,7 +147,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     @property
     def lacks_only_faults(self) -> bool:
         """Whether the only reason for being inconclusive is that no fault took effect."""
-        return [reason.code for reason in self.inconclusive] == ["no-fault"]
+        return [reason.code for reason in self.inconclusive if reason.code != fail_on.UNTESTED] == ["no-fault"]
 
     @property
     def valid_in_campaign(self) -> Valid:
@@ -149,8 +155,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
         A run that is inconclusive only because it had no failover or no membership change counts as passed, because
         another run may have had one. So does a run that checked a failover, and then ran out of time for more faults.
+        The same goes for an untested code in `--fail-on`, which the caller has to look for in `tested_codes`.
         """
-        tolerated = {insufficient_testing.NO_CHANGE.code}
+        tolerated = {insufficient_testing.NO_CHANGE.code, fail_on.UNTESTED}
         if self.failovers:
             tolerated.add(OUT_OF_TIME)
         else:
@@ -325,6 +332,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         """The names of the guarantees that fail the run."""
         return [result.name for result in self.results if result.valid is False]
 
+    def writes_of(self, finding: ViolationRecord) -> WriteCounts | None:
+        """Returns the ledger's totals for the writer that a finding is about, or None if there are none."""
+        same = (counts for counts in self.writes if counts.guarantee == finding.guarantee)
+        return next((counts for counts in same if finding.application in ("", counts.writer)), None)
+
     def group_name(self, group: str) -> str:
         """Returns the name of a group for use in a sentence, such as "stream orders"."""
         return (self.groups[group].label if group in self.groups else "") or f"{self.words.group} {group}"
@@ -430,6 +442,10 @@ def check_table(
     )  # else this advice misleads
     if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:
         reasons.insert(0, failovers.why_no_failover(run))
+    accounts = (account for one in catalog.guarantees_of(run.election).values() for account in one.accounts(table))
+    writes = [account.counts for account in accounts if account.counts.acknowledged]
+    untested = fail_on.why_untested(table, results, writes)
+    reasons += fail_on.reasons(run.warning_policy, untested)
     reaches, untestable = scenarios.measure_reach(table), Untestable.of(run, results.values(), table.end)
     verdict = Verdict(
         valid="unknown" if valid is True and reasons else valid,
@@ -453,6 +469,8 @@ def check_table(
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
         applications=downtime.summaries(table),
+        writes=writes,
+        tested_codes=[name for name, why in untested.items() if why is None],
         stopped_early=table.end.stopped_early if table.end else None,
     )
     _add_sentences(verdict, table, results)

@@ -39,7 +39,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.wording import Phrases
@@ -409,6 +409,7 @@ def _restart_impact(of: Phrases) -> str:
 
 EXITED = ViolationType(
     code="application-exited",
+    requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
     severity="medium",
     title="the application exited and was not restarted",
     impact=lambda of: f"{of.worst.application} exited and never recovered",
@@ -425,6 +426,10 @@ DID_NOT_RECONNECT = ViolationType(
 )
 LONG_DOWNTIME = ViolationType(
     code="application-downtime",
+    requires=Requirement(
+        lambda table, _: any(entry.max_downtime_s for entry in table.run.applications.values()),
+        "no application sets max_downtime_s",
+    ),
     severity="medium",
     title="the application was down for longer than max_downtime_s in a failover",
     impact=lambda of: (
@@ -446,6 +451,7 @@ SLOW_RECONNECT = ViolationType(
 )
 RESTARTED = ViolationType(
     code="application-restarted",
+    requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
     severity="medium",
     title="the application crashed and was restarted",
     impact=_restart_impact,

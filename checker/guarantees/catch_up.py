@@ -32,7 +32,7 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import failover_cost, recovery, undeclared_roles
+from onethrone.checker import client_writes, recovery, undeclared_roles
 from onethrone.checker.deadlines.comparison import GapPiece, compare
 from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.deadlines.members import MemberGap
@@ -175,7 +175,7 @@ def _commit_times(table: Table) -> list[int]:
 def _failures(table: Table) -> list[Miss]:
     """Returns the failed connections and the failed, stale or incomplete reads of all servers."""
     known = values.of(table)
-    lost = {value for loss in failover_cost.losses(table) for value in loss.values} if table.run.replication else ()
+    lost = client_writes.missing(table) if table.run.replication else ()
     stale = (one for one in known.stale if one.ok.f == "read" and one.value not in lost)
     pairs = [
         *known.unanswered,

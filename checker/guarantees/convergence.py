@@ -42,7 +42,7 @@ from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
-from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
+from onethrone.checker.interface import DeadlineSpec, Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import DNS_FAULT, Reason, Result, format_duration, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases
@@ -557,6 +557,7 @@ NOT_FOLLOWING = ViolationType(
 
 DID_NOT_REJOIN = ViolationType(
     code="did-not-rejoin",
+    requires=Requirement(lambda table, _: table.run.replication, "the system has no primary with replicas"),
     severity="medium",
     title="a diverged member did not rejoin",
     impact=lambda of: f"{of.servers} did not rejoin after a failover",

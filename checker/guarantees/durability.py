@@ -15,28 +15,40 @@ The rules:
 6.  No final read lists a value twice. But the reading client may repeat values too, such as when its pages overlap. So
     duplicates are a violation only if most of those writes may have been retried, because they got a late answer or
     none. Otherwise the result is inconclusive.
-7.  With `replication`, only the primary's final read counts (`checker.failover_cost`), and the run is inconclusive
+7.  With `replication`, only the primary's final read counts (`checker.client_writes`), and the run is inconclusive
     if only other servers answer. A loss within the run's limits is only a warning.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 from statistics import median
 from typing import Any, Final
 
-from onethrone.checker import failover_cost, fault_impact, indefinite_errors, run_stats, undeclared_roles
+from onethrone.checker import (
+    client_writes,
+    failover_cost,
+    fault_impact,
+    indefinite_errors,
+    ledger,
+    lost_writes,
+    run_stats,
+    undeclared_roles,
+)
 from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
-from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.intervals import FOREVER, union
 from onethrone.checker.facts.table import Table
-from onethrone.checker.facts.values import LISTED_MAX, LostValues
+from onethrone.checker.facts.values import LostValues
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, format_duration
+from onethrone.checker.ledger import Write
+from onethrone.checker.lost_writes import list_values
+from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 FRESH_NS: Final = 5_000_000_000
@@ -51,133 +63,108 @@ UNEXPOSED: Final = f"no write was acknowledged during a fault or in the {FRESH_N
 def check(table: Table) -> Result:
     """Checks for lost writes, duplicated writes, and reads of values that were never successfully written."""
     findings, known = Findings(table, GUARANTEE.name), values.of(table)
-    for are_fault_impact in (False, True):
-        losses = list(_losses(table, are_fault_impact))
-        if table.run.replication:
-            _add_primary_loss(table, findings, losses)
-        else:
-            _add_losses(table, findings, losses)
+    counts = client_writes.account(table).counts
+    for losses in client_writes.losses_by_uncertainty(table).values():
+        _add_loss(table, findings, losses)
     _add_bad_reads(table, findings)
     _add_duplicates(table, findings)
     reasons = [] if known.acknowledged else [writes.none_acknowledged(table.written)]
     unread = list(_unread(table))
-    reasons += unread
+    reasons += findings.undecided(unread, LOST_WRITE) if counts.acknowledged else unread
     exposed = values.count_exposed(table, known.acknowledged.values(), before_ns=FRESH_NS)
     stats: dict[str, Any] = {
         "creates": len(known.tried),
-        "acknowledged": len(known.acknowledged),
+        "acknowledged": counts.acknowledged,
         "exposed_to_fault": exposed,
         "reads": known.answered,
         "servers_read_at_the_end": values.read_at_the_end(table),
     }
-    if table.run.replication and failover_cost.has_final_primary_read(table):
-        stats["lost"] = len({value for loss in failover_cost.losses(table) for value in loss.values})
+    if table.run.replication and counts.is_verified:
+        stats["lost"] = counts.lost
     if dirty := values.dirty(table):
         stats["dirty_reads"] = len(dirty)
     result = findings.result(
         stats | run_stats.write_stats(table.written), reasons, None if exposed or reasons else UNEXPOSED
     )
     # A primary's lost writes are counted even if its settings allow them, provided that its clients can list them.
-    is_counted = table.run.replication and values.final_reads(table)
-    if unread and known.acknowledged and (is_counted or findings.would_fail(LOST_WRITE)):
+    if unread and counts.acknowledged and table.run.replication and values.final_reads(table):
         result.needs_proof = True
     return result
 
 
-def _losses(table: Table, are_fault_impact: bool) -> Iterator[LostValues]:
-    """Yields each final read with its lost values: those that data faults explain if `are_fault_impact`, or else the
-    rest.
+def _add_loss(table: Table, findings: Findings, losses: Sequence[LostValues]) -> None:
+    """Adds one `lost-write` finding for all committed values that these final reads lack."""
+    account, missing = client_writes.account(table), {value for loss in losses for value in loss.values}
+    lost = [write for write in account.writes if write.value in missing]
+    reads = [loss.read for loss in losses]
+    servers = sorted({str(read.server) for read in reads})
+    place = f"the final read on {join_with_and(servers)}"
+    if len(servers) > 1 and any(len(loss.values) < len(missing) for loss in losses):
+        place = f"the final read on at least one of {join_with_and(servers)}"
+    finding = lost_writes.new_finding(findings, account, lost, place, reads, reads[0].time)
+    windows = ledger.windows([one for one in lost if one.is_acknowledged] or lost, 2 * table.run.client_timeout_ns)
+    finding.servers, finding.spans = servers, [ledger.span_of(window) for window in windows]
+    if _has_diverged(table, missing):
+        finding.numbers["diverged"] = 1
+    is_tolerated = False
+    if table.run.replication:
+        _describe_longest_window(table, finding, windows)
+        is_tolerated = _apply_limits(table, finding)
+    else:
+        proof = (op for write in lost[:PROVEN_MAX] for op in (write.answer, values.of(table).commits[write.value]))
+        finding.ops = sorted({*finding.ops, *(op.index for op in proof)})
+    causes = {one for read, part in losses for value in part for one in fault_impact.causes_of_loss(table, read, value)}
+    findings.append(finding, ["presence"], causes=causes, is_tolerated=is_tolerated)
+
+
+def _has_diverged(table: Table, missing: Collection[int]) -> bool:
+    """Returns True if another server still has at least half of the missing values, or a replica has any of them."""
+    listed = union(reads[-1].values for reads in values.last_reads(table).values())
+    kept = sum(1 for value in missing if value in listed)
+    return kept > 0 if table.run.replication else 2 * kept >= len(missing)
+
+
+def _describe_longest_window(table: Table, finding: ViolationRecord, windows: Sequence[Sequence[Write]]) -> None:
+    """Adds a primary's longest window of lost writes to a finding, with advice.
+
+    The proof cites that window, and the next write that survived, whose server did not have the lost writes.
     """
-    losses = failover_cost.losses(table) if table.run.replication else values.losses(table)
-    for read, lost in losses:
-        if part := [
-            value for value in lost if bool(fault_impact.causes_of_loss(table, read, value)) == are_fault_impact
-        ]:
-            yield LostValues(read, part)
-
-
-def _add_losses(table: Table, findings: Findings, losses: list[LostValues]) -> None:
-    """Adds a `lost-write` finding for each final read that is missing committed values."""
-    known = values.of(table)
-    in_all = {value for loss in losses for value in loss.values}
-    reads_differ = all(len(loss.values) < len(in_all) for loss in losses)
-    lacking = {read.server: set(lost) for read, lost in values.losses(table)}
-    lost_everywhere = in_all.intersection(*(lacking.get(host, ()) for host in values.read_at_the_end(table)))
-    for read, lost in losses:
-        proofs = [ops.get(value) for value in lost[:PROVEN_MAX] for ops in (known.commits, known.acknowledged)]
-        finding = findings.new(
-            LOST_WRITE,
-            f"{len(lost)} committed value{'s are' if len(lost) > 1 else ' is'} missing on {read.server}: "
-            f"{_listed(lost, len(lost))} (acknowledged or read earlier, but not in the final read at op {read.index})",
-            [op.index for op in (read, *proofs) if op],
-            [str(read.server)],
-            read.time,
-            lost=len(lost),
-            first=lost[0],
-            only_read=len(set(lost).difference(known.acknowledged)) or None,
-            acknowledged=len(known.acknowledged),
-            diverged=1 if 2 * len(lost_everywhere) <= len(in_all) else None,
-            lost_in_all=len(in_all) if reads_differ else None,
-            only_read_in_all=len(in_all.difference(known.acknowledged)) if reads_differ else None,
-        )
-        finding.spans = _when_written(table, lost)
-        causes = {cause for value in lost for cause in fault_impact.causes_of_loss(table, read, value)}
-        findings.append(finding, ["presence"], causes=causes)
-
-
-def _when_written(table: Table, lost: Collection[int]) -> list[tuple[int, int]]:
-    """Returns the periods in which the lost values were sent and acknowledged, in ns.
-
-    If none of them was acknowledged, it returns the period in which clients first read them.
-    """
-    known = values.of(table)
-    acknowledged = [value for value in lost if value in known.acknowledged and value in known.tried]
-    if windows := failover_cost.windows(table, acknowledged):
-        return [(window.since, window.acknowledgements[-1].time) for window in windows]
-    read_at = [known.commits[value].time for value in lost if value in known.commits]
-    return [(min(read_at), max(read_at))] if read_at else []
-
-
-def _add_primary_loss(table: Table, findings: Findings, losses: list[LostValues]) -> None:
-    """Adds one `lost-write` finding for the writes that the final primary is missing. The run's limits may tolerate it.
-
-    The proof cites the longest window of lost writes, and the next write that survived, whose server did not have them.
-    """
-    known, deadlines, lost = values.of(table), table.run.deadlines, {value for loss in losses for value in loss.values}
-    if not (windows := failover_cost.windows(table, lost)) or table.run.replication is None:
-        return
-    window, read = max(windows, key=lambda one: one.length_s), losses[-1].read
-    limits = {
-        "lost_writes": (len(lost), deadlines.lost_writes),
-        "lost_writes_s": (window.length_s, deadlines.lost_writes_s),
-    }
-    stated = {name: (size, limit) for name, (size, limit) in limits.items() if limit is not None}
-    is_within_limits = bool(stated) and all(size <= limit for size, limit in stated.values())
-    direct = [ok for ok in window.acknowledgements if ok.server]  # a write through a proxy does not show who lost it
-    first, last = window.acknowledgements[0], (direct or window.acknowledgements)[-1]
-    kept = failover_cost.next_surviving_write(table, window, lost)
-    limit = "".join(
-        f"; the limit is {failover_cost.describe_limit(name, limit)}" for name, (_, limit) in stated.items()
-    )
-    message = (
-        f"the final read from the {table.run.words.leader} {read.server} (op {read.index}) is missing "
-        f"{plural(len(lost), 'acknowledged write')}: {_listed(sorted(lost), len(lost))}{limit}"
-    )
-    numbers = {"lost": len(lost), "acknowledged": len(known.acknowledged), "first": first.value, "last": last.value}
-    numbers |= {"windows": len(windows), "window_s": window.length_s, "next_kept": kept and kept.value}
-    numbers |= {"lost_limit": deadlines.lost_writes, "window_limit_s": deadlines.lost_writes_s}
-    numbers["diverged"] = 1 if failover_cost.has_diverged(table, lost) else None
-    ops = [op.index for op in (read, first, last, kept) if op]
-    causes = {cause for value in lost for cause in fault_impact.causes_of_loss(table, read, value)}
-    finding = findings.new(LOST_WRITE, message, ops, [str(read.server)], read.time, **numbers)
-    finding.spans = [(one.since, one.acknowledgements[-1].time) for one in windows]
-    if failover_cost.was_lost_in_restart(table, window, lost):
+    window = max(windows, key=lambda one: one[-1].answer.time - one[0].request.time)
+    since, until = ledger.span_of(window)
+    direct = [write for write in window if write.answer.server]  # a write through a proxy does not show who lost it
+    first, last = window[0].answer, (direct or window)[-1].answer
+    later = (one.answer for one in client_writes.account(table).with_fate("found") if one.request.index > first.index)
+    kept = next((ok for ok in later if ok.server), None)
+    finding.ops = sorted({*finding.ops, *(op.index for op in (first, last, kept) if op)})
+    finding.numbers |= {"first": first.value, "last": last.value} | ({"next_kept": kept.value} if kept else {})
+    finding.numbers |= {"windows": len(windows), "window_s": seconds(until - since)}
+    if kept and _restarted_between(table, last, kept):
         finding.advice = "A primary restarted without its data. Check its persistence settings"
-    elif advice := failover_cost.advice_on_unprovoked(table, window.since, last.time):
+    elif advice := failover_cost.advice_on_unprovoked(table, since, last.time):
         finding.advice = advice
-    elif setting := table.run.replication.loss_setting:
-        finding.advice = f"To reduce write loss, configure {setting}"
-    findings.append(finding, ["presence"], causes=causes, is_tolerated=is_within_limits)
+    elif table.run.replication and table.run.replication.loss_setting:
+        finding.advice = f"To reduce write loss, configure {table.run.replication.loss_setting}"
+
+
+def _restarted_between(table: Table, lost: Op, kept: Op) -> bool:
+    """Returns True if one server acknowledged both writes and restarted in between, so that no failover is to blame."""
+    if kept.server != lost.server or kept.time < lost.time:
+        return False
+    return table.when("absent", of=kept.server).may.touches(lost.time, kept.time)
+
+
+def _apply_limits(table: Table, finding: ViolationRecord) -> bool:
+    """Adds the run's limits on lost writes to a finding. Returns True if there are some, and none is exceeded."""
+    deadlines = table.run.deadlines
+    limits = [
+        ("lost_writes", "lost_limit", deadlines.lost_writes),
+        ("lost_writes_s", "window_limit_s", deadlines.lost_writes_s),
+    ]
+    stated = [(name, key, limit) for name, key, limit in limits if limit is not None]
+    for name, key, limit in stated:
+        finding.numbers[key] = limit
+        finding.message += f"; the limit is {failover_cost.describe_limit(name, limit)}"
+    return bool(stated) and not failover_cost.describe_exceeded_limits([finding])
 
 
 def _add_bad_reads(table: Table, findings: Findings) -> None:
@@ -188,7 +175,7 @@ def _add_bad_reads(table: Table, findings: Findings) -> None:
         findings.add(kind, message, [op.index], servers, op.time, rests_on=rests_on, values=total, first=first)
 
     for op, failed in _aborted(table):
-        what = f"{_listed(failed, len(failed))} {'was' if len(failed) == 1 else 'were'}"
+        what = f"{list_values(failed)} {'was' if len(failed) == 1 else 'were'}"
         message, servers = f"{what} read although the write had definitely failed", [op.server] if op.server else []
         errors = [values.of(table).failed[value].error for value in failed]
         numbers = {"values": len(failed), "first": failed[0]}
@@ -198,7 +185,7 @@ def _add_bad_reads(table: Table, findings: Findings) -> None:
     for op in values.of(table).mixed_up:
         add(GARBAGE_READ, f"a read of {op.value[0]} returned {op.value[1]}", op, 1, op.value[1])
     for op, total, sample in values.of(table).phantoms:
-        text = f"a read returned values that no client wrote: {_listed(sample, total)}"
+        text = f"a read returned values that no client wrote: {list_values(sample, total)}"
         has_failed = not table.run.dirty_reads and any(value in values.of(table).failed for value in sample)
         # A missing line could be the value's write. But that would not help if the write is known to have failed.
         add(GARBAGE_READ, text, op, total, sample[0], "presence" if has_failed else "lines")
@@ -215,9 +202,10 @@ def _add_duplicates(table: Table, findings: Findings) -> None:
         message = (
             f"{read.server} returned {plural(len(repeated), 'value')} more than once, "
             "although each was written only once: "
-            f"{_listed(repeated, len(repeated))} (op {read.index})"
+            f"{list_values(repeated)} (op {read.index})"
         )
         ops, numbers = [write.index, read.index], {"values": len(repeated), "first": write.value}
+        numbers["duplicated"] = client_writes.account(table).counts.duplicated
         finding = findings.new(DUPLICATE_WRITE, message, ops, [str(read.server)], read.time, **numbers)
         uncertainty = Reason(
             "repeated-values",
@@ -259,9 +247,7 @@ def _unread(table: Table) -> Iterator[Reason]:
         exempt |= {host for host, answer in answers.items() if answer.type == "fail"}
     unread = [host for host in table.hosts("voter", FOREVER - 1) if host not in exempt]
     if table.run.replication:
-        unread = (
-            [] if failover_cost.has_final_primary_read(table) else [replicas.primaries(table).at(table.shutdown_at)]
-        )
+        unread = [] if client_writes.last_reads(table) else [replicas.primaries(table).at(table.shutdown_at)]
     cause = next((f"; on {host}: {op.error}" for host in unread if (op := answers.get(host)) and op.error), "")
     if not read:
         yield Reason(
@@ -273,28 +259,17 @@ def _unread(table: Table) -> Iterator[Reason]:
         yield Reason("no-final-read", f"{message}. {advice}" if advice else message, tuple(unread))
 
 
-def _listed(first_values: list[int], total: int) -> str:
-    """Formats sorted values as ranges, such as "1-3, 7". It ends with "..." if `total` is more than can be listed."""
-    runs = values.as_ranges(first_values[:LISTED_MAX])
-    text = ", ".join(f"{first}" if first == end - 1 else f"{first}-{end - 1}" for first, end in runs)
-    return f"{text}, ..." if total > LISTED_MAX else text
-
-
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
 
 def _lost_writes(of: Phrases) -> str:
     """Describes the impact of lost writes, such as "Lost 37 of 530 acknowledged writes", over all final reads."""
-    numbers = of.worst.numbers
-    if "window_s" in numbers:
-        where = " on the primary (the servers diverged)" if "diverged" in numbers else ""
-        return f"Lost {int(numbers['lost']):,} of {plural(int(numbers['acknowledged']), 'acknowledged write')}{where}"
-    acknowledged, only_read = count_lost(of.worst.numbers)
-    where = f" on {of.servers} (the servers diverged)" if _has_diverged(of) and len(of.hosts) == 1 else ""
-    if only_read and not acknowledged:
-        return f"Lost {plural(only_read, 'write')} that clients had read{where}"
-    total = plural(int(numbers.get("acknowledged", 0)), "acknowledged write")
-    return f"Lost {acknowledged:,} of {total}{where}"
+    numbers, where = of.worst.numbers, ""
+    if "diverged" in numbers and len(of.hosts) == 1:
+        where = f" on {'the primary' if 'window_s' in numbers else of.servers} (the servers diverged)"
+    if not numbers.get("lost") and "unacknowledged" in numbers:
+        return f"Lost {plural(int(numbers['unacknowledged']), 'write')} that clients had read{where}"
+    return f"Lost {lost_writes.share(of.worst)}{where}"
 
 
 def _lost_write_details(of: Phrases) -> str:
@@ -304,26 +279,17 @@ def _lost_write_details(of: Phrases) -> str:
         when = f"{windows:,} separate periods, the longest lasting {length}" if windows > 1 else f"a period of {length}"
         return f"The lost writes were made during {when}."
     sentences = []
-    if _has_diverged(of) and len(of.hosts) != 1:
+    if "diverged" in of.worst.numbers and len(of.hosts) != 1:
         sentences.append("The servers ended up with different data.")
-    acknowledged, only_read = count_lost(of.worst.numbers)
-    if acknowledged and only_read:
+    if of.worst.numbers.get("lost") and (only_read := int(of.worst.numbers.get("unacknowledged", 0))):
         sentences.append(f"Clients read {plural(only_read, 'unacknowledged write')} that later disappeared.")
     return " ".join(sentences)
 
 
-def count_lost(numbers: Mapping[str, float]) -> tuple[int, int]:
-    """Returns how many lost writes had been acknowledged, and how many had only been read.
-
-    `numbers` are those of a finding about lost writes.
-    """
-    only_read = int(numbers.get("only_read_in_all", numbers.get("only_read", 0)))
-    return int(numbers.get("lost_in_all", numbers.get("lost", 0))) - only_read, only_read
-
-
-def _has_diverged(of: Phrases) -> bool:
-    """Returns True if at least half of the values that some final read missed are still on another server."""
-    return any("diverged" in violation.numbers for violation in of.violations)
+def _duplicates(of: Phrases) -> str:
+    """Describes the writes that any server applied twice. Older results only have the count of each server."""
+    count = of.worst.numbers.get("duplicated") or of.worst.numbers.get("values", 1)
+    return f"Applied {plural(int(count), 'write')} more than once"
 
 
 def _values_read(of: Phrases) -> str:
@@ -369,16 +335,7 @@ def _dirty_reads(summary: GuaranteeSummary) -> str:
     return f"Dirty reads: clients read {plural(count, 'unacknowledged value')} that later disappeared."
 
 
-LOST_WRITE = ViolationType(
-    code="lost-write",
-    severity="critical",
-    title="committed writes were lost",
-    impact=_lost_writes,
-    details=_lost_write_details,
-    headline="{cluster} {impact}",
-    rank=10,
-    extent=by_number("lost"),
-)
+LOST_WRITE = replace(lost_writes.BY_CLUSTER, impact=_lost_writes, details=_lost_write_details)
 
 ABORTED_READ = ViolationType(
     code="aborted-read",
@@ -401,7 +358,7 @@ DUPLICATE_WRITE = ViolationType(
     code="duplicate-write",
     severity="critical",
     title="a write was applied twice",
-    impact=lambda of: f"Applied {plural(int(of.worst.numbers.get('values', 1)), 'write')} more than once",
+    impact=_duplicates,
     headline="{cluster} {impact}",
     rank=66,
     extent=by_number("values"),
@@ -416,6 +373,7 @@ GUARANTEE = Guarantee(
     per_group=False,
     violation_types=(LOST_WRITE, ABORTED_READ, GARBAGE_READ, DUPLICATE_WRITE),
     needs=("clients",),
+    accounts=lambda table: [client_writes.account(table)],
     stat_labels={
         "creates": "writes sent",
         "acknowledged": "writes acknowledged",

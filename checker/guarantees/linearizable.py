@@ -23,17 +23,20 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import fault_impact, indefinite_errors, lost_appends
-from onethrone.checker.facts import clients, lists, values
+from onethrone.checker import fault_impact, indefinite_errors, lost_appends, lost_writes
+from onethrone.checker.facts import values
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.lists import ListCall
-from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.ledger import Account
+from onethrone.checker.lost_appends import ListLoss
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, format_age, seconds
 from onethrone.checker.schema import RunOp
@@ -54,28 +57,26 @@ class Anomaly(NamedTuple):
     text: str
     proof: list[ListCall]
     numbers: dict[str, float]
-    uncertainty: Reason | None = None
-    """Why the evidence may have a harmless explanation, or None if it is a proof."""
 
 
 def check(table: Table) -> Result:
     """Checks that the appends and reads of each list are linearizable."""
     if GUARANTEE.name in table.run.unchecked:
         return Result(GUARANTEE.name, "unknown", checked=False)
-    findings = Findings(table, GUARANTEE.name)
-    keys = lists.by_key(clients.merged(clients.by_name(table).get(f, []) for f in lists.NAMES))
-    # A client that never returns a value is more likely to be broken than the system is to lose every append.
-    client_works = any(call.returned for calls in keys.values() for call in calls)
+    findings, keys = Findings(table, GUARANTEE.name), lost_appends.calls_by_key(table)
     appends, shown = [], []
     for key, recorded in keys.items():
         calls = as_guaranteed(recorded, table.run)
         appends += [call.last for call in calls if call.value]
         shown += [call.last for call in calls if call.seen]
-        anomaly = first_anomaly(calls)
-        if anomaly is None and client_works:
-            anomaly = _loss(table, recorded)
-        if anomaly:
+        if anomaly := _anomalies(table).get(key):
             _report_violation(table, findings, key, anomaly, recorded[0].ops[0].time)
+    losses = lost_appends.losses(table, frozenset(_anomalies(table)))
+    if certain := [loss for loss in losses if loss.is_certain]:
+        _report_losses(table, findings, certain)
+    for loss in losses:
+        if not loss.is_certain:
+            _report_losses(table, findings, [loss])
     reasons = []
     if len(appends) >= TRIES_MIN and not shown:
         error = next((f"; clients got {op.error[:200]!r}" for op in reversed(appends) if op.error), "")
@@ -84,9 +85,33 @@ def check(table: Table) -> Result:
         reasons += _stopped_appends(table, keys)
     reasons += _unread_lists(table, keys)
     exposed = values.count_exposed(table, shown, after_ns=table.run.detection_ns)
-    acknowledged = sum(1 for op in appends if op.type == "ok")
+    acknowledged = _account(table).counts.acknowledged
     stats = {"keys": len(keys), "appends": len(appends), "acknowledged": acknowledged, "checked": len(shown)}
     return findings.result(stats | {"exposed_to_fault": exposed}, reasons, None if exposed or reasons else UNEXPOSED)
+
+
+@derived
+def _anomalies(table: Table) -> dict[int, Anomaly]:
+    """Returns the first anomaly of each list that has one, by key."""
+    keys = lost_appends.calls_by_key(table)
+    return {key: one for key, calls in keys.items() if (one := first_anomaly(as_guaranteed(calls, table.run)))}
+
+
+def _account(table: Table) -> Account:
+    """Returns the ledger's account of the appends."""
+    return lost_appends.account(table, frozenset(_anomalies(table)))
+
+
+def _report_losses(table: Table, findings: Findings, losses: Sequence[ListLoss]) -> None:
+    """Adds one finding for the appends that these lists lack. Its proof is that of the first list."""
+    first, account = losses[0], _account(table)
+    answers = {index for loss in losses for index in loss.answers}
+    lost = [write for write in account.writes if write.answer.index in answers]
+    place = f"the last version of {f'list {first.key}' if len(losses) == 1 else plural(len(losses), 'list')}"
+    finding = lost_writes.new_finding(findings, account, lost, place, first.proof, first.time)
+    finding.servers = [first.worst.last_list.server]
+    finding.numbers |= {"key": first.key, "value": first.worst.appends[0].value}
+    findings.append(finding, lost_appends.RESTS_ON, None if first.worst.is_proven else MAY_BE_STALE, first.causes)
 
 
 def _stopped_appends(table: Table, keys: dict[int, list[ListCall]]) -> Iterator[Reason]:
@@ -135,9 +160,9 @@ def as_guaranteed(calls: list[ListCall], run: RunOp) -> list[ListCall]:
 
 def _report_violation(table: Table, findings: Findings, key: int, anomaly: Anomaly, first_used: int) -> None:
     """Adds a finding for the anomaly in the list `key`. `first_used` is the time of the list's first op, in ns."""
-    kind, text, proof, numbers, uncertainty = anomaly
+    kind, text, proof, numbers = anomaly
     ops = [op for call in proof for op in call.ops]
-    blamed_ops = [proof[0].last] if kind in (STALE_LIST, LOST_APPEND) else ops
+    blamed_ops = [proof[0].last] if kind is STALE_LIST else ops
     servers = [op.server for op in blamed_ops if op.server]
     time = max(op.time for op in ops if op.type != "info")
     finding = findings.new(kind, f"in list {key}, {text}", [op.index for op in ops], servers, time, key=key, **numbers)
@@ -145,9 +170,8 @@ def _report_violation(table: Table, findings: Findings, key: int, anomaly: Anoma
         indefinite_errors.blame_client(finding, [proof[1].last.error])
     is_untried = kind is PHANTOM_APPEND and len(proof) == 1
     causes = fault_impact.causes_of_disorder(table, ops, first_used)
-    # A missing line could be the append of the phantom value, or a later list that has the lost one.
-    needs_all_lines = is_untried or kind is LOST_APPEND
-    findings.append(finding, ["presence", "lines"] if needs_all_lines else ["presence"], uncertainty, causes)
+    # A missing line could be the append of the phantom value.
+    findings.append(finding, ["presence", "lines"] if is_untried else ["presence"], causes=causes)
 
 
 # ---- one key ---------------------------------------------------------------------------------------------------------
@@ -174,21 +198,6 @@ def first_anomaly(calls: list[ListCall]) -> Anomaly | None:
             order.append(value)
             witnesses[value] = call
     return _against_real_time(calls, witnesses)
-
-
-def _loss(table: Table, calls: list[ListCall]) -> Anomaly | None:
-    """Returns an anomaly for the server whose last list lacks the most acknowledged appends, or None if none does."""
-    missing = list(lost_appends.missing_appends(table, calls))
-    if not missing:
-        return None
-    last_list, appends, is_proven = max(missing, key=lambda one: (one.is_proven, len(one.appends)))
-    first, count = appends[0], len(appends)
-    text = (
-        f"the last list from {last_list.server} (op {last_list.last.index}) is missing "
-        f"{plural(count, 'acknowledged append')}; the oldest is {first.value} (op {first.last.index})"
-    )
-    proof = [last_list] if first is last_list else [last_list, first]
-    return Anomaly(LOST_APPEND, text, proof, {"value": first.value, "lost": count}, None if is_proven else MAY_BE_STALE)
 
 
 def _bad_value(call: ListCall, value: int, appends: dict[int, ListCall], is_repeated: bool) -> Anomaly | None:
@@ -268,13 +277,8 @@ def _held(summary: GuaranteeSummary) -> str:
     return f"{plural(summary.result.stats['acknowledged'], 'concurrent append')} took effect in a single order"
 
 
-LOST_APPEND = ViolationType(
-    code="lost-append",
-    severity="critical",
-    title="acknowledged appends are missing from a list",
-    impact=_in_lists("Lost acknowledged appends in {lists}"),
-    rank=60,
-    extent=by_number("lost"),
+LOST_APPEND = replace(
+    lost_writes.BY_CLUSTER, impact=lambda of: f"Lost {lost_writes.share(of.worst, 'append')}", rank=60
 )
 
 FORKED_LIST = ViolationType(
@@ -330,6 +334,7 @@ GUARANTEE = Guarantee(
     violation_types=(LOST_APPEND, FORKED_LIST, DUPLICATE_APPEND, PHANTOM_APPEND, REORDERED_APPEND, STALE_LIST),
     needs=("clients", "appends"),
     opt_in=True,
+    accounts=lambda table: [] if "linearizable" in table.run.unchecked else [_account(table)],
     stat_labels={
         "appends": "appends sent",
         "acknowledged": "appends acknowledged",

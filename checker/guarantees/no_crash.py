@@ -50,7 +50,7 @@ from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.interface import Guarantee, Requirement, ViolationType
 from onethrone.checker.plural import plural
 from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, ViolationRecord, seconds
 from onethrone.checker.schema import Stopped
@@ -598,13 +598,20 @@ def _remark(summary: GuaranteeSummary) -> str:
 CRASH = ViolationType(code="crash", severity="high", title="a server crashed", impact=_impact)
 CANNOT_START = ViolationType(
     code="cannot-start",
+    requires=Requirement(
+        lambda table, _: any(len(ops) > 1 for ops in table.by_host("started").values()), "no server was restarted"
+    ),
     severity="high",
     title="a server could not restart",
     impact=lambda of: f"{of.servers} could not restart",
     needs_whole_run=True,
 )
 RESTART_LOOP = ViolationType(
-    code="restart-loop", severity="medium", title="a service was in a restart loop", impact=_describe_restart_loops
+    code="restart-loop",
+    requires=Requirement(lambda table, _: table.run.services, "the run has no supporting service"),
+    severity="medium",
+    title="a service was in a restart loop",
+    impact=_describe_restart_loops,
 )
 
 GUARANTEE = Guarantee(

@@ -32,7 +32,7 @@ from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.schema import RunOp
@@ -244,6 +244,7 @@ RULES = (
 
 UNHEALTHY = ViolationType(
     code="service-unhealthy",
+    requires=Requirement(lambda table, _: list(_checked_services(table)), "no service passed a health check"),
     severity="high",
     title="a service never passed its health check again",
     impact=lambda of: f"{_services(of)} never became healthy again, although the cluster recovered",

@@ -23,16 +23,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from onethrone.checker import failover_cost
+from onethrone.checker import client_writes
 from onethrone.checker.deadlines.comparison import compare
-from onethrone.checker.facts import clients, cpu, replicas, values, writes
+from onethrone.checker.facts import clients, cpu, replicas, writes
 from onethrone.checker.facts.conditions import PrimaryConditions, conditions
 from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Proof
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, sweep, union
 from onethrone.checker.facts.table import Table
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.replica_gaps import RewindGap
 from onethrone.checker.replication import Replication
@@ -140,6 +140,17 @@ def _checks(run: RunOp, settings: Replication) -> Iterator[tuple[str, SettingChe
         yield settings.replicas_setting or usual, _check_required_replicas
     if settings.rewinds and settings.rewind_setting:
         yield settings.rewind_setting, _check_rewind
+
+
+def _tested_by(check_setting: SettingCheck) -> Requirement:
+    """Returns the requirement that the setting with this check is on, and that a fault put it to the test."""
+
+    def is_met(table: Table, result: Result) -> bool:
+        assert table.run.replication is not None
+        names = [name for name, check in _checks(table.run, table.run.replication) if check is check_setting]
+        return any(setting.name in names and setting.status == "worked" for setting in result.settings)
+
+    return Requirement(is_met, "its setting is off, or no fault put the setting to the test")
 
 
 def _outcome(result: Result, own: SettingFindings, trial: Trial) -> SettingResult:
@@ -400,7 +411,7 @@ def _check_lossless(table: Table, _: Replication, findings: SettingFindings) -> 
             )
             ops = [oks[0].index, oks[-1].index, *table.ops_around(takeover.time, takeover.time)]
             findings.add(STALE_PROMOTION, message, ops, [takeover.new, takeover.old], takeover.time, writes=len(oks))
-    if not failover_cost.has_final_primary_read(table):
+    if not client_writes.last_reads(table):
         return Trial(None, "the primary was not read at the end, so lost writes could not be counted")
     evidence = f"no acknowledged write was lost in {plural(count, 'promotion')}"
     return Trial(evidence if count else None, "no replica was promoted, apart from faults that may lose writes anyway")
@@ -408,9 +419,8 @@ def _check_lossless(table: Table, _: Replication, findings: SettingFindings) -> 
 
 def _lost_acknowledgements(table: Table) -> list[Op]:
     """Returns the `ok` of each acknowledged write that a final read of the primary lacks, in history order."""
-    acknowledged = values.of(table).acknowledged
-    lost = {value for loss in failover_cost.losses(table) for value in loss.values if value in acknowledged}
-    return sorted((acknowledged[value] for value in lost), key=lambda ok: ok.index)
+    missing = client_writes.missing(table)
+    return [write.answer for write in client_writes.account(table).writes if write.value in missing]
 
 
 def _has_restarted_since(table: Table, takeover: replicas.Takeover, ok: Op) -> bool:
@@ -533,6 +543,7 @@ def _held(summary: GuaranteeSummary) -> str:
 # These two rank above `lost-write`, because they are the cause of any writes that the same run loses.
 UNREPLICATED_WRITE = ViolationType(
     code="unreplicated-write",
+    requires=_tested_by(_check_required_replicas),
     severity="critical",
     title="a primary acknowledged writes without the required number of replicas",
     impact=_did_not_work,
@@ -542,6 +553,7 @@ UNREPLICATED_WRITE = ViolationType(
 
 STALE_PROMOTION = ViolationType(
     code="stale-promotion",
+    requires=_tested_by(_check_lossless),
     severity="critical",
     title="a replica with missing writes was promoted despite synchronous mode",
     impact=_did_not_work,
@@ -551,6 +563,7 @@ STALE_PROMOTION = ViolationType(
 
 INELIGIBLE_PROMOTED = ViolationType(
     code="ineligible-promoted",
+    requires=_tested_by(_check_ineligible),
     severity="high",
     title="a replica that must never be promoted became primary",
     impact=_did_not_work,
@@ -559,6 +572,7 @@ INELIGIBLE_PROMOTED = ViolationType(
 
 FAILSAFE_DEMOTION = ViolationType(
     code="failsafe-demotion",
+    requires=_tested_by(_check_failsafe),
     severity="medium",
     title="a primary in failsafe mode stepped down during a DCS outage",
     impact=_did_not_work,
@@ -567,6 +581,7 @@ FAILSAFE_DEMOTION = ViolationType(
 
 NOT_REWOUND = ViolationType(
     code="not-rewound",
+    requires=_tested_by(_check_rewind),
     severity="medium",
     title="an old primary was not rewound",
     impact=_did_not_work,

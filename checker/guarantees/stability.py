@@ -19,7 +19,7 @@ from collections import Counter
 from operator import attrgetter
 from typing import Final
 
-from onethrone.checker.facts import cpu, lost_leaders, undone_failovers
+from onethrone.checker.facts import cpu, lost_leaders, undone_failovers, writes
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.lost_leaders import LostLeader, Unprovoked
 from onethrone.checker.facts.table import Table, derived
@@ -27,7 +27,7 @@ from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees import rejected_writes
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.wording import Phrases
@@ -233,6 +233,7 @@ FAILOVER_UNDONE = ViolationType(
 )
 WRITES_REJECTED = ViolationType(
     code="writes-rejected",
+    requires=Requirement(lambda table, _: writes.acknowledgements(table.written), "no write was acknowledged"),
     severity="medium",
     title="a healthy cluster rejected most writes",
     impact=_rejected_writes,

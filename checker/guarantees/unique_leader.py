@@ -39,7 +39,7 @@ from onethrone.checker.facts.leaderships import stretches
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
-from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, format_duration, seconds
 from onethrone.checker.wording import GuaranteeSummary
@@ -330,6 +330,7 @@ def _held(summary: GuaranteeSummary) -> str:
 
 TWO_LEADERS = ViolationType(
     code="two-leaders",
+    requires=Requirement(lambda _, result: result.stats.get("epochs"), "no leader reported an epoch"),
     severity="critical",
     title="two leaders were elected in the same epoch",
     impact=lambda of: f"Two {of.words.leaders}{of.in_epochs}",
@@ -340,6 +341,7 @@ TWO_LEADERS = ViolationType(
 
 TWO_PRIMARIES = ViolationType(
     code="two-primaries",
+    requires=Requirement(lambda table, _: table.run.replication, "the system has no primary with replicas"),
     severity="critical",
     title="two primaries accepted writes at the same time",
     impact=lambda of: f"Two primaries accepted writes for {of.duration}",
@@ -358,6 +360,7 @@ TWO_PROMOTIONS = ViolationType(
 
 EPOCH_REUSED = ViolationType(
     code="epoch-reused",
+    requires=Requirement(lambda _, result: result.stats.get("epochs"), "no leader reported an epoch"),
     severity="high",
     title="the same server was elected twice in one epoch",
     impact=lambda of: f"{of.servers}{of.each} became {of.words.leader} twice{of.in_one_epoch}",

@@ -294,7 +294,7 @@ def _reproduced_by(run: Path, plan: Plan, options: Options) -> tuple[str, ...]:
         verdict = verdict_file.recheck(run, policy=warning_policy.of_plan(plan))
         if warning_policy.is_given(options):
             violated = tuple(dict.fromkeys(violation.guarantee for violation in verdict.violations))
-        return (*violated, *(goals.for_warning(impact.code) for impact in verdict.warning_impact))
+        return (*violated, *dict.fromkeys(map(goals.for_finding, verdict.warnings)))
     return violated
 
 

@@ -89,7 +89,7 @@ def _warnings() -> Iterator[Row]:
         yield {
             "name": code,
             "description": f"{title[:1].upper()}{title[1:]}.",
-            "guarantee": catalog.guarantee_of(code) or "",
+            "guarantee": ", ".join(catalog.guarantees_with(code)),
             "if_ruled_out": levels.level_of(code, is_ruled_out=True),
             "otherwise": levels.level_of(code, is_ruled_out=False),
         }

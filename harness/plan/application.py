@@ -19,7 +19,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.schema import ApplicationEntry, RuledOut
+from onethrone.checker.schema import ApplicationEntry
 from onethrone.harness.workloads.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
@@ -71,8 +71,8 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     """How long to wait for an HTTP response. A client program gets as long as it takes."""
     max_downtime_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
     """The longest downtime that is acceptable for one failover. A longer one fails the run."""
-    rules_out: tuple[RuledOut, ...] = ()
-    """What fails the run instead of being a warning: "lost-writes", "duplicate-writes" or both."""
+    rules_out: tuple[str, ...] = ()
+    """What fails the run instead of being a warning: "lost-write", "duplicate-write" or both."""
     file: str = ""
     """In a plan: an application file to take the other keys from."""
     folder: str = ""

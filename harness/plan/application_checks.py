@@ -22,6 +22,7 @@ import jmespath
 import msgspec
 from msgspec.structs import replace
 
+from onethrone.checker.schema import ruled_out
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range
 from onethrone.harness.plan.application import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan
@@ -182,6 +183,10 @@ def _combination_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, s
                 yield key, "applies only to HTTP requests, and a client program gets none; remove this key"
     elif application.rules_out and not application.list:
         yield "rules_out", "lost and duplicate writes are counted only with `write` and `list`; add these keys"
+    try:
+        ruled_out(application.rules_out)
+    except ValueError as error:
+        yield "rules_out", str(error).removeprefix("rules_out ")
 
 
 def _placeholder_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]]:

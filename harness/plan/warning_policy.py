@@ -106,6 +106,8 @@ def problems(plan: HasPolicy) -> list[Problem]:
 
 def describe_mistake(code: str) -> str | None:
     """Returns an error message that says why `code` is not a warning code, or None if it is a valid warning code."""
+    if ":" in code:
+        return _describe_wrong_cause(code)
     known = warning_codes()
     if code in known:
         return None
@@ -113,10 +115,17 @@ def describe_mistake(code: str) -> str | None:
         return f"{code} is never a warning: it always fails the run"
     if code in catalog.violation_types():
         return f"{code} is never a warning: it fails a run if its guarantee is enforced, and is harmless otherwise"
-    if its_codes := [other for other in known if catalog.guarantee_of(other) == code]:
+    if its_codes := [other for other in known if code in catalog.guarantees_with(other)]:
         return f"{code} is a guarantee, not the code of a warning; its codes are {join_with_and(its_codes)}"
     hint = did_you_mean(code, known) if code else ""
     return f"unknown warning code {code!r}{hint}; `onethrone list warnings` shows all codes"
+
+
+def _describe_wrong_cause(name: str) -> str | None:
+    """Returns an error message for a name such as "lost-write:cluster", or None if findings can have that cause."""
+    kinds = (kind for guarantee in catalog.guarantees().values() for kind in guarantee.violation_types)
+    known = sorted({other for kind in kinds for other in kind.names if other != kind.code})
+    return None if name in known else f"unknown cause in {name!r}; the codes with a cause are {join_with_and(known)}"
 
 
 def _mistakes(policy: WarningPolicy) -> Iterator[tuple[str, str]]:

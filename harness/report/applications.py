@@ -41,7 +41,7 @@ class OutageRow(NamedTuple):
     outage: ApplicationOutage
     length: str
     cluster_ns: int
-    """How long the cluster took to recover."""
+    """The part of the outage in which the cluster was unavailable too."""
     own_ns: int
     """How much longer the application took."""
     faults: list[tuple[str, str]]

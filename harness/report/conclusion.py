@@ -25,8 +25,9 @@ from onethrone.checker import dns_outages, downtime_text, failover_cost, summary
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.impact import ImpactSentence, impact_of, name_cluster
 from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
+from onethrone.checker.ledger import OWN_CLIENTS, WriteCounts
 from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import format_duration
+from onethrone.checker.results import NOT_TESTED, format_duration
 from onethrone.checker.schema import OUT_OF_TIME
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.wording import describe_cluster
@@ -133,7 +134,7 @@ def _headline(verdict: Verdict) -> str:
     if verdict.outcome == "passed":
         return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0, verdict.applications)
     word, worst = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED", _main_impact(verdict)[0]
-    sentence = name_cluster(worst.brief, worst.code, verdict.cluster_under_test)
+    sentence = name_cluster(worst.brief, worst.code, verdict.cluster_under_test, worst.guarantee)
     return f"{word}: {_lowercase_opening(sentence, verdict)}"
 
 
@@ -192,7 +193,7 @@ def with_subject(impact: ImpactSentence, verdict: Verdict) -> ImpactSentence:
     """
     if not verdict.applications:
         return impact
-    return impact._replace(text=name_cluster(impact.text, impact.code, verdict.cluster_under_test))
+    return impact._replace(text=name_cluster(impact.text, impact.code, verdict.cluster_under_test, impact.guarantee))
 
 
 def _advice_row(verdict: Verdict) -> dict[str, str]:
@@ -290,26 +291,28 @@ def _tested(verdict: Verdict) -> Iterator[str]:
         yield f"{plural(store_failovers, 'failover')} of the lock service"
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
-    if writes := _acknowledged(verdict):
+    if writes := own_writes(verdict):
         sender = " by Onethrone's own clients" if verdict.applications else ""
-        yield plural(writes, "write") + sender + (" (none lost)" if kept_all_writes(verdict) else "")
+        unverified = f", {writes.unverified:,} not verified" if writes.unverified else ""
+        kept = f" (none lost{unverified})" if kept_all_writes(verdict) else ""
+        yield f"{plural(writes.acknowledged, 'write')}{sender}{kept}"
     if verdict.speedup > 1:
         yield f"timeouts shortened {verdict.speedup:g}x"
 
 
-def _acknowledged(verdict: Verdict) -> int:
-    """Returns the number of acknowledged writes, or 0 if durability was not checked."""
-    return next((result.stats.get("acknowledged", 0) for result in verdict.results if result.name == "durability"), 0)
+def own_writes(verdict: Verdict) -> WriteCounts | None:
+    """Returns the ledger's totals for the values that Onethrone's own clients wrote, or None if there are none."""
+    return next((counts for counts in verdict.writes if counts.guarantee == "durability"), None)
 
 
 def kept_all_writes(verdict: Verdict) -> bool:
-    """Returns True if the run showed that no acknowledged write was lost."""
-    durability = next(result for result in verdict.results if result.name == "durability")
-    if verdict.fault_impact or "linearizable" in verdict.violated:
-        return False
-    if "lost" in durability.stats:  # A primary's losses are counted even if the guarantee is not enforced.
-        return not durability.stats["lost"]
-    return durability.has_held and verdict.valid is True
+    """Returns True if the checks of the writes by Onethrone's own clients found nothing, and left nothing open."""
+    own = {counts.guarantee for counts in verdict.writes if counts.writer == OWN_CLIENTS}
+    return not any(
+        result.findings or any(reason.code != NOT_TESTED for reason in result.inconclusive)
+        for result in verdict.results
+        if result.name in own
+    )
 
 
 def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
@@ -349,12 +352,13 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     if any(one.name in scenarios for one in CLIENT_BASIC):
         yield from _untested_client_scenarios(verdict)
     unchecked = {} if verdict.election == THROUGH_LEASE else verdict.untestable.guarantees
-    seen = [result.name for result in verdict.results if result.warnings or result.violations or "lost" in result.stats]
+    seen = [result.name for result in verdict.results if result.warnings or result.violations]
+    seen += [counts.guarantee for counts in verdict.writes if counts.is_verified]
     for name, text in _MAIN_GUARANTEES.items():
         if name in unchecked and name not in seen:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"
-    if any(reason.code == "no-final-read" for result in verdict.results for reason in result.inconclusive):
-        yield "lost writes (there was no final read)"
+    unverified = (counts for counts in verdict.writes if not counts.is_verified)
+    yield from (f"lost {counts.noun}s of {counts.writer} (no final read verified them)" for counts in unverified)
     yield from _untested_pod_scenarios(scenarios)
     if verdict.kept_unsynced:
         yield f"loss of unsynced data in {next(iter(verdict.kept_unsynced))}"

@@ -13,14 +13,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
-from onethrone.checker import downtime_text
+from onethrone.checker import downtime_text, ledger
 from onethrone.checker.downtime import ApplicationSummary
 from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.guarantees.durability import count_lost
 from onethrone.checker.impact import by_badness
 from onethrone.checker.results import ViolationRecord, format_duration
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.conclusion import kept_all_writes
+from onethrone.harness.report.conclusion import kept_all_writes, own_writes
 from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, mark_of, noun_of, span_of
 
@@ -47,8 +46,8 @@ def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list
     proven = [*verdict.findings, *by_badness(one for one in verdict.noted if one.level != "unproven")]
     figures = [
         *_downtime(verdict, proven),
-        *_application_writes(verdict, proven),
-        _lost_writes(verdict, proven),
+        *_lost_writes(verdict, proven),
+        _duplicates(verdict, proven),
         _two_leaders(verdict, proven),
         _without_leader(verdict, is_outage_on_timeline),
         None if verdict.applications else _without_write(verdict),  # The downtime's note has the cluster's share.
@@ -67,9 +66,11 @@ def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[Key
     for outage in downtime_text.notable_outages(list(owners)):
         name, span = visible(owners[outage]), (outage.since, outage.until)
         label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
-        cluster_ns, _ = downtime_text.shares_ns(outage)
+        cluster_ns, own_ns = downtime_text.shares_ns(outage)
         note = f"the cluster took {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
-        if outage.failed_share < 1:
+        if not own_ns:  # the cluster's own outage may have gone on
+            note = "the cluster was unavailable too"
+        elif outage.failed_share < 1:
             note += f", then {outage.failed_share:.0%} of the requests failed"
         waits = (one for one in findings if one.application == owners[outage] and one.since is not None)
         level = next((one.level for one in waits if span[0] <= one.time <= span[1]), "")
@@ -78,18 +79,14 @@ def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[Key
         yield KeyFigure(downtime_text.NO_OUTAGE, f"downtime of {_name(verdict.applications)}", link="applications")
 
 
-def _application_writes(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[KeyFigure]:
-    """Yields two figures, for the applications' lost and duplicated writes, or nothing if they were not counted."""
+def _duplicates(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure | None:
+    """Returns the figure for the applications' duplicated writes, or None if they were not counted."""
     if not (counted := _counted(verdict)):
-        return
-    lost = sum(application.lost or 0 for application in counted)
-    acknowledged = sum(application.succeeded for application in counted)
+        return None
     duplicated = sum(application.duplicated or 0 for application in counted)
-    for mark, value in (("lost", f"{lost:,} of {acknowledged:,}"), ("duplicated", f"{duplicated:,}")):
-        figure = KeyFigure(value, f"writes to {_name(counted)} {mark}", link="applications")
-        if worst := next((finding for finding in findings if mark_of(finding) == mark and finding.spans), None):
-            figure = figure._replace(span=worst.spans[0], level=worst.level)
-        yield figure
+    figure = KeyFigure(f"{duplicated:,}", f"writes to {_name(counted)} duplicated", link="applications")
+    worst = next((finding for finding in findings if mark_of(finding) == "duplicated" and finding.spans), None)
+    return figure._replace(span=worst.spans[0], level=worst.level) if worst else figure
 
 
 def _counted(verdict: Verdict) -> list[ApplicationSummary]:
@@ -102,23 +99,27 @@ def _name(applications: Sequence[ApplicationSummary]) -> str:
     return visible(applications[0].name) if len(applications) == 1 else f"{len(applications)} applications"
 
 
-def _lost_writes(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure | None:
-    """Returns the figure for the cluster's lost acknowledged writes, such as "3 of 90", or None if that is unknown.
+def _lost_writes(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[KeyFigure]:
+    """Yields a figure such as "3 of 90" for each writer in the ledger that lost writes, with the user's own first.
 
-    A figure of 0 is left out too if the applications have their own figure for lost writes.
+    A figure of 0 is shown for the user's writers, and for Onethrone's own clients if there are no others.
     """
-    label = "writes by Onethrone's own clients were lost" if verdict.applications else "acknowledged writes lost"
-    if worst := next((finding for finding in findings if harm_of(finding) == "lost"), None):
-        lost, _ = count_lost(worst.numbers)
-        if not lost:  # Only values that were read, but never acknowledged, are missing.
-            return None
-        span = max(worst.spans, key=lambda span: span[1] - span[0], default=span_of(worst))
-        value = f"{lost:,} of {int(worst.numbers.get('acknowledged', 0)):,}"
-        return KeyFigure(value, label, "accepted" if worst.level == "accepted" else "", span=span, level=worst.level)
-    stats = next((result.stats for result in verdict.results if result.name == "durability"), {})
-    if stats.get("acknowledged") and kept_all_writes(verdict) and not _counted(verdict):
-        return KeyFigure(f"0 of {stats['acknowledged']:,}", label, link="clients")
-    return None
+    users = [counts for counts in verdict.writes if counts.writer != ledger.OWN_CLIENTS and not counts.unverified]
+    own = [counts for counts in verdict.writes if counts.writer == ledger.OWN_CLIENTS]
+    for counts in (*users, *own):
+        figure = KeyFigure(f"{counts.lost:,} of {counts.acknowledged:,}", f"acknowledged {counts.noun}s lost")
+        if counts in users:
+            figure = figure._replace(label=f"writes to {visible(counts.writer)} lost", link="applications")
+        elif verdict.applications:
+            figure = figure._replace(label=f"{counts.noun}s by {counts.writer} were lost")
+        losses = (one for one in findings if one.code == ledger.LOST_WRITE and verdict.writes_of(one) is counts)
+        if counts.lost and (loss := next(losses, None)):
+            span = max(loss.spans, key=lambda span: span[1] - span[0], default=span_of(loss))
+            yield figure._replace(note="accepted" if loss.level == "accepted" else "", span=span, level=loss.level)
+        elif counts in users:
+            yield figure
+        elif counts is own_writes(verdict) and not users and kept_all_writes(verdict):
+            yield figure._replace(link="clients")
 
 
 def _two_leaders(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure | None:

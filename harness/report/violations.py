@@ -30,8 +30,7 @@ NOTED_MAX = 10
 
 _HARMS = {"lost-write": "lost", "overlap": "split", "two-primaries": "split", "two-leaders": "split"}
 _MARKS = {
-    "application-lost-write": "lost",
-    "application-write-lost-by-cluster": "lost",
+    "lost-write": "lost",
     "application-duplicate-write": "duplicated",
     "application-refused-write-applied": "refused but stored",
 }
@@ -134,13 +133,13 @@ def is_missed_deadline(finding: ViolationRecord) -> bool:
 
 
 def harm_of(finding: ViolationRecord) -> str:
-    """Returns "lost" for lost writes, "split" for two leaders or primaries, and "" for any other finding."""
-    return _HARMS.get(finding.code, "")
+    """Returns "lost" for our own lost writes, "split" for two leaders or primaries, and "" for any other finding."""
+    return "" if finding.application else _HARMS.get(finding.code, "")
 
 
 def mark_of(finding: ViolationRecord) -> str:
     """Returns what happened to the writes of an application, such as "duplicated", or "" for any other finding."""
-    return _MARKS.get(finding.code, "")
+    return _MARKS.get(finding.code, "") if finding.application else ""
 
 
 def noun_of(finding: ViolationRecord) -> str:

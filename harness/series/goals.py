@@ -29,6 +29,15 @@ def for_warning(code: str) -> str:
     return f"{_PREFIX}{code}"
 
 
+def for_finding(warning: ViolationRecord) -> str:
+    """Returns the goal for this warning. It has the cause if the code alone would stand for another guarantee.
+
+    Otherwise a search for the writes that an application lost could end at those that the cluster loses anyway.
+    """
+    own = (name for name in warning.names if catalog.guarantee_of(name) == warning.guarantee)
+    return for_warning(next(own, warning.code))
+
+
 def warning_code(goal: str) -> str | None:
     """Returns the code of the goal's warning, or None if the goal is a guarantee."""
     return goal.removeprefix(_PREFIX) if goal.startswith(_PREFIX) else None
@@ -76,7 +85,7 @@ def of_verdict(verdict: Verdict, named: str = "") -> tuple[str, ...]:
         return tuple(dict.fromkeys(violation.guarantee for violation in verdict.worst_first))
     for warning in verdict.warnings:
         if named in ("", warning.guarantee):
-            return (for_warning(warning.code),)
+            return (for_finding(warning),)
     return (named,) if named else ()
 
 
@@ -87,7 +96,7 @@ def worst_finding(verdict: Verdict, goal: str) -> ViolationRecord | None:
     """
     if code := warning_code(goal):
         accepted = (finding for result in verdict.results for finding in result.accepted)
-        return next((finding for finding in (*verdict.findings, *accepted) if finding.code == code), None)
+        return next((finding for finding in (*verdict.findings, *accepted) if code in finding.names), None)
     return next((violation for violation in verdict.worst_first if violation.guarantee == goal), None)
 
 
@@ -95,7 +104,8 @@ def describe_impact(verdict: Verdict, goal: str) -> str:
     """Returns the impact of the worst finding with which a run reproduced the goal, or "" if it did not."""
     finding = worst_finding(verdict, goal)
     impacts = (*verdict.impact, *verdict.warning_impact, *verdict.accepted_impact)
-    return next((impact.text for impact in impacts if finding and impact.code == finding.code), "")
+    key = finding and (finding.guarantee, finding.code)
+    return next((impact.text for impact in impacts if (impact.guarantee, impact.code) == key), "")
 
 
 def explain(run: Path, verdict: Verdict, goal: str, is_shrunk: bool = False) -> Explanation | None:

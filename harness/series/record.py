@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from onethrone.checker import catalog
+from onethrone.checker import catalog, fail_on
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.failovers import NO_DEADLINE, NO_FAILOVER
 from onethrone.checker.results import NOT_TESTED, Result
@@ -54,6 +54,8 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     interrupted: bool = False
     repair: str = ""
     """Describes the faults that the run could not undo on the hosts (`RunOutcome.repair`)."""
+    causes: tuple[str, ...] = ()
+    """The causes of its findings, each as "CODE:CAUSE"."""
 
     @classmethod
     def of(cls, run: str, verdict: Verdict) -> RunRecord:
@@ -64,7 +66,8 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
             violated=tuple(verdict.violated),
             held=tuple(result.name for result in verdict.results if outcome_of(verdict, result.name) == "held"),
             codes=tuple(dict.fromkeys(violation.code for violation in verdict.violations)),
-            warnings=tuple(impact.code for impact in verdict.warning_impact),
+            warnings=tuple(dict.fromkeys(warning.code for warning in verdict.warnings)),
+            causes=tuple(name for result in verdict.results for one in result.findings for name in one.names[1:]),
             accepted=tuple(impact.code for impact in verdict.accepted_impact),
             measured=tuple(result.name for result in verdict.results if _is_measured(verdict, result)),
             impact=next((impact.text for impact in verdict.impact), ""),
@@ -88,7 +91,7 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         For a warning (`harness.series.goals`), "violated" means that the run had it.
         """
         if code := goals.warning_code(guarantee):
-            if code in (*self.codes, *self.warnings, *self.accepted):
+            if code in (*self.codes, *self.warnings, *self.accepted, *self.causes):
                 return "violated"
             return "held" if goals.guarantee_of(guarantee) in self.measured and not self.starved else "unknown"
         if guarantee in self.violated:
@@ -122,7 +125,8 @@ def _is_certain(verdict: Verdict, result: Result) -> bool:
     It is ignored that the run tested no failover or deadline. For a lease guarantee, it is also ignored that the faults
     were too mild, provided that all faults were verified.
     """
-    general = {reason.code for reason in verdict.inconclusive if reason.guarantee is None} - {NO_FAILOVER, NO_DEADLINE}
+    general = {reason.code for reason in verdict.inconclusive if reason.guarantee is None}
+    general -= {NO_FAILOVER, NO_DEADLINE, fail_on.UNTESTED}
     of_lease = catalog.election_of([result.name]) == THROUGH_LEASE
     if of_lease and verdict.counts["faults"] == verdict.counts["faults_verified"]:
         reasons = general | {reason.code for reason in result.inconclusive}

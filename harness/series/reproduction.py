@@ -64,7 +64,7 @@ def _results_file(schedule: Path) -> Path | None:
 def _goal_of(finding: ViolationRecord) -> str:
     """Returns what `shrink` would search for to reproduce the finding: its warning, or its guarantee."""
     is_warning = finding.is_promoted or finding.level == "warning"
-    return goals.for_warning(finding.code) if is_warning else finding.guarantee
+    return goals.for_finding(finding) if is_warning else finding.guarantee
 
 
 def _is_reproduced(finding: ViolationRecord, verdict: Verdict) -> bool:

@@ -149,7 +149,7 @@ class FailurePredicate:
         Raises BudgetSpent.
         """
         result = self._run(case, seed, self.bug)
-        same = self.code in result.codes if self.code else self.guarantee in result.violated
+        same = self.guarantee in result.violated and (not self.code or self.code in result.codes)
         return same and self.passes_without_bug(case, seed)
 
     def passes_without_bug(self, case: Case, seed: int) -> bool:

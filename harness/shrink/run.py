@@ -167,7 +167,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
         narrative = result.verdict.summary
         with warn_on_error(f"{out}: cannot write the explanation"):
             impacts = result.verdict.impact
-            impact = next(impact.text for impact in impacts if catalog.guarantee_of(impact.code) == case.guarantee)
+            impact = next(impact.text for impact in impacts if impact.guarantee == case.guarantee)
             narrative = f"{impact} {explanation_of(result.ops, result.verdict, case.guarantee, is_shrunk=True)}"
         (out / EXPLANATION).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
@@ -289,7 +289,7 @@ def _violates(case: Case, source: SourceRun, guarantee: str, predicate: FailureP
     if not guarantee and bug_guarantee in expected:
         expected.insert(0, bug_guarantee)
     predicate.guarantee = next((name for name in expected if name in violated), guarantee)
-    predicate.code = next((code for code in result.codes if catalog.guarantee_of(code) == predicate.guarantee), "")
+    predicate.code = next((code for code in result.codes if predicate.guarantee in catalog.guarantees_with(code)), "")
     return bool(predicate.guarantee) and predicate.guarantee in violated
 
 

@@ -32,7 +32,7 @@ from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from onethrone.checker import catalog
+from onethrone.checker import catalog, fail_on
 from onethrone.checker.group_results import combine
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Valid
@@ -111,6 +111,8 @@ class SeedResult(NamedTuple):
     failovers: int = 0
     warnings: tuple[str, ...] = ()
     """The distinct codes of its warnings."""
+    untested: frozenset[str] = frozenset()
+    """The codes in `--fail-on` that it did not test."""
 
 
 class Batch(NamedTuple):
@@ -153,7 +155,8 @@ def classify(run: SimulatedRun) -> tuple[Valid, str]:
 
 def _run_seed(spec: SweepSpec, seed: int) -> SeedResult:
     """Simulates one seed, and returns a summary that is small enough to send between processes."""
-    run = spec.recipe(seed).run()
+    recipe = spec.recipe(seed)
+    run = recipe.run()
     valid, reason = classify(run)
     return SeedResult(
         seed,
@@ -167,6 +170,7 @@ def _run_seed(spec: SweepSpec, seed: int) -> SeedResult:
         longest=run.verdict.longest,
         failovers=run.verdict.failovers or 0,
         warnings=tuple(impact.code for impact in run.verdict.warning_impact),
+        untested=frozenset(fail_on.missing(recipe.settings.policy.fail_on, run.verdict.tested_codes)),
     )
 
 
@@ -183,6 +187,8 @@ class SweepTally:
     """For each violation code, the number of runs with such a violation."""
     warnings: Counter[str] = field(default_factory=Counter)
     """For each warning code, the number of runs with such a warning."""
+    untested: Counter[str] = field(default_factory=Counter)
+    """For each code in `--fail-on`, the number of runs that did not test it."""
     first_with_warning: dict[str, int] = field(default_factory=dict)
     """For each warning code, the lowest seed that had it."""
     seconds: float = 0.0
@@ -232,6 +238,7 @@ class SweepTally:
             self.failovers += result.failovers
             self.longest |= result.longest
             self.violated.update(result.violated)
+            self.untested.update(result.untested)
             self.codes.update(result.codes)
             self.warnings.update(result.warnings)
             for code in result.warnings:
@@ -308,6 +315,8 @@ class Sweep:
             tally.problems.append(f"the Dask cluster is unavailable: {error}")
         else:
             self._check_canary()  # a sweep that ended early is inconclusive anyway, and may lack a canary run
+            untested = sorted(code for code, runs in tally.untested.items() if runs == tally.runs)
+            tally.problems += [f"no run tested {code}, which --fail-on names" for code in untested]
         finally:
             pool.close()
             tally.wall_s = time.monotonic() - started

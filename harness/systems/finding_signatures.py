@@ -74,7 +74,8 @@ class SignatureEvidence(NamedTuple):
 
         A violation names only the first few of its lost writes.
         """
-        return self.timeline.acknowledged_at(violation.ops) if violation.code == "lost-write" else []
+        is_own_loss = (violation.guarantee, violation.code) == ("durability", "lost-write")
+        return self.timeline.acknowledged_at(violation.ops) if is_own_loss else []
 
 
 def _separates(fault: InjectedFault, one: str, other: str) -> bool:

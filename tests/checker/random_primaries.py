@@ -110,7 +110,7 @@ class PrimaryRun:
         else:
             replication["replica_lag_s"] = rng.choice((0, settings.replica_lag_s, settings.replica_lag_s))
             unjudged.append("stepping-down")
-        policy = rng.choice(({}, {}, {}, {"fail_on": ["all"], "accept": ["lost-write"]}, {"accept": ["all"]}))
+        policy = rng.choice(({}, {}, {}, {"fail_on": ["all"], "accept": ["lost-write:cluster"]}, {"accept": ["all"]}))
         return {
             "bug": self.cluster.bug or None,
             "ensemble": ensemble,

@@ -55,7 +55,7 @@ def test_the_worst_violation_is_the_first_whenever_it_happened() -> None:
     ("one", "sentence"),
     [
         (violation("lost-write", lost=2, acknowledged=9), "Lost 2 of 9 acknowledged writes."),
-        (violation("lost-write", lost=1, only_read=1, acknowledged=9), "Lost 1 write that clients had read."),
+        (violation("lost-write", lost=0, unacknowledged=1, acknowledged=9), "Lost 1 write that clients had read."),
         (
             violation("lost-write", lost=2, acknowledged=9, diverged=1),
             "Lost 2 of 9 acknowledged writes on n1 (the servers diverged).",

@@ -60,7 +60,7 @@ def test_the_table_lists_only_real_codes() -> None:
         ("all", "lost-write", "failed", "two-primaries", ""),
         ("lost-write", "all", "failed", "lost-write", ""),
         ("", "lost-write", "warnings", "", "two-primaries"),
-        ("overlap", "all", "passed", "", ""),
+        ("crash", "all", "passed", "", ""),
     ],
 )
 def test_a_policy_promotes_and_accepts_warnings_by_code(
@@ -134,7 +134,7 @@ def test_a_promoted_warning_that_short_timeouts_can_cause_must_be_confirmed(
     assert (verdict.outcome, bool(verdict.unconfirmed)) == (outcome, bool(fail_on))
 
 
-@pytest.mark.parametrize(("code", "outcome"), [("lost-write", "passed"), ("stale-leader", "inconclusive")])
+@pytest.mark.parametrize(("code", "outcome"), [("crash", "passed"), ("stale-leader", "inconclusive")])
 def test_a_deadline_that_may_have_been_missed_cannot_pass_a_run_that_fails_on_it(
     code: str, outcome: str, tmp_path: Path
 ) -> None:

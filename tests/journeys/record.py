@@ -206,7 +206,7 @@ def sentinel() -> None:
 def application() -> None:
     """A client program that repeats its writes while the primary is paused, so that Redis stores them twice."""
     shutil.copy(HERE / "retrying_client.py", "client.py")
-    Path("app.toml").write_text('command = "python3 client.py"\nrate_per_s = 4\nrules_out = ["duplicate-writes"]\n')
+    Path("app.toml").write_text('command = "python3 client.py"\nrate_per_s = 4\nrules_out = ["duplicate-write"]\n')
     Path("faults.toml").write_text(PAUSE_AND_KILL)
     _run("--system redis-sentinel --application app.toml --schedule faults.toml", 1)
 

@@ -46,7 +46,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ("options", "code", "headline", "has_warning_case"),
     [
         ("", 0, "PASSED WITH WARNINGS: patroni lost 13", True),
-        ("--fail-on overlap", 0, "PASSED WITH WARNINGS: patroni lost 13", True),
+        ("--fail-on crash", 0, "PASSED WITH WARNINGS: patroni lost 13", True),
         ("--fail-on overlap --fail-on crash,lost-write", 1, "FAILED: patroni lost 13", False),
         ("--fail-on warnings --accept lost-write", 0, "PASSED: ", False),
     ],

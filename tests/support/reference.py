@@ -82,7 +82,7 @@ def tables() -> dict[str, list[Row]]:
             (
                 f"`{code}`",
                 kind.title,
-                f"`{catalog.guarantee_of(code)}`",
+                ", ".join(f"`{name}`" for name in catalog.guarantees_with(code)),
                 levels.level_of(code, is_ruled_out=True),
                 levels.level_of(code, is_ruled_out=False),
             )

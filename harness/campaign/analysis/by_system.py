@@ -20,6 +20,7 @@ from onethrone.checker import catalog
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.insufficient_testing import NO_CHANGE
+from onethrone.checker.ledger import LOST_WRITE
 from onethrone.checker.plural import join_with_and
 from onethrone.checker.results import Severity
 from onethrone.checker.summary import Untestable
@@ -29,8 +30,9 @@ from onethrone.harness.campaign.analysis.related_groups import failures_among, o
 from onethrone.harness.campaign.analysis.run_list import RunList
 from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.jobs.outcome import Failure
-from onethrone.harness.campaign.jobs.warning_counts import LOST_WRITE, WarningCount
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
+from onethrone.harness.plan import warning_policy
 from onethrone.harness.systems.notation import FILE
 
 _WORDS = ("failed", "inconclusive", "expected", "passed")
@@ -155,16 +157,22 @@ class SystemWarning(NamedTuple):
         counted = self.counted
         text = f"Seen in {self.rate.describe_for(self.name)}."
         if counted.lost and (counted.runs > 1 or not counted.worst):
-            text += f" In total, {counted.lost:,} of their {counted.acknowledged:,} acknowledged writes were lost."
+            text += f" Total of these runs: {counted.lost:,} of {counted.acknowledged:,} acknowledged writes lost."
         return text
 
+    @property
+    def text(self) -> str:
+        """`worst` and `frequency`, with a label that keeps the worst run's numbers apart from the totals."""
+        label = "Worst run: " if self.counted.runs > 1 and self.counted.worst else ""
+        return f"{label}{self.worst} {self.frequency}"
+
     def __str__(self) -> str:
-        return f"{self.code}: {self.worst} {self.frequency}"
+        return f"{self.code}: {self.text}"
 
 
 def warning_rank(warning: SystemWarning) -> tuple[object, ...]:
     """Returns a sort key that puts the worst warning first."""
-    rank = catalog.impact_rank(catalog.guarantee_of(warning.code) or "", warning.code)
+    rank = catalog.impact_rank(catalog.guarantee_of(warning.code, [warning.counted.guarantee]) or "", warning.code)
     return rank, warning.rate.speedup, [-part for part in warning.counted.extent]
 
 
@@ -381,7 +389,9 @@ def _impact_rates(rows: list[tuple[Rate, _Seen]], worst: Failure) -> tuple[Impac
 def _impact_counts(group: FailureGroup, seen: Occurrences) -> Counter[tuple[str, str]]:
     """Counts a target's runs in one failure group, by (guarantee, violation code)."""
     signature = group.failure.signature
-    others = {(catalog.guarantee_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.impact.items()}
+    others = {
+        (group.failure.guarantee_of(code) or code.removeprefix(PREFIX), code): n for code, n in seen.impact.items()
+    }
     if origin(group) != group.id:  # its runs need not all have its signature's code
         return Counter(others)
     first = {(signature.guarantee, signature.code): seen.runs - seen.without_first}
@@ -425,8 +435,15 @@ def _require_enough_testing(plan: CampaignPlan, row: SystemResult, rows: list[Sy
 
     The runs of all its variants in `rows` count. A membership change is required only if runs requested one. If the
     user chose the fault types, they need not cause a failover, so a missing failover may only add a remark.
+    Each code that `--fail-on` names must have been tested too.
     """
     variants = [other.counts for other in rows if other.name == row.name]
+    untested = row.counts.untested_codes(warning_policy.of_plan(plan))
+    for runs in (runs for runs in variants if runs.completed):
+        untested = [code for code in runs.untested_codes(warning_policy.of_plan(plan)) if code in untested]
+    if row.word == "passed" and untested:
+        outcome = f"No run of {in_sentence(row.name)} tested {join_with_and(untested)}, which --fail-on names."
+        return row._replace(word="inconclusive", outcome=outcome, tested_too_little=True)
     if row.word == "passed" and row.counts.without_change and not any(runs.with_change for runs in variants):
         return row._replace(
             word="inconclusive",
@@ -536,4 +553,4 @@ def _worst_code(failure: Failure) -> str:
 def badness(failure: Failure) -> tuple[int, int]:
     """Returns a sort key that puts the failure with the worst impact first."""
     code = _worst_code(failure)
-    return catalog.impact_rank(catalog.guarantee_of(code) or failure.signature.guarantee, code)
+    return catalog.impact_rank(failure.guarantee_of(code) or failure.signature.guarantee, code)

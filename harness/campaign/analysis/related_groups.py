@@ -72,7 +72,7 @@ def split(groups: Collection[FailureGroup]) -> list[FailureGroup]:
     for group in groups:
         searches = [other for other in groups if not other.occurrences.keys().isdisjoint(group.occurrences)]
         own = _needed_effects(group.failure.signature.guarantee, searches)
-        violated = {catalog.guarantee_of(code) for seen in group.occurrences.values() for code in seen.impact}
+        violated = {group.failure.guarantee_of(code) for seen in group.occurrences.values() for code in seen.impact}
         apart: dict[frozenset[str], set[str]] = {}
         for guarantee in sorted(filter(None, violated)):
             if _neither_is_subset(own, effects := _needed_effects(guarantee, searches)):
@@ -146,7 +146,7 @@ def _restricted_to(group: FailureGroup, guarantees: Collection[str | None]) -> F
         kept = [
             each
             for each in zip(failure.impact, failure.codes, strict=False)
-            if catalog.guarantee_of(each[1]) in guarantees
+            if group.failure.guarantee_of(each[1]) in guarantees
         ]
         return replace(failure, impact=[text for text, _ in kept], codes=[code for _, code in kept])
 
@@ -154,7 +154,7 @@ def _restricted_to(group: FailureGroup, guarantees: Collection[str | None]) -> F
         target: replace(
             seen,
             notable=[reduced(failure) for failure in seen.notable],
-            impact={code: runs for code, runs in seen.impact.items() if catalog.guarantee_of(code) in guarantees},
+            impact={code: runs for code, runs in seen.impact.items() if group.failure.guarantee_of(code) in guarantees},
         )
         for target, seen in group.occurrences.items()
     }
@@ -174,7 +174,7 @@ def _split_off(group: FailureGroup, guarantees: Collection[str], letter: str) ->
     part, occurrences = _restricted_to(group, guarantees), {}
     codes = sum((Counter(seen.impact) for seen in part.occurrences.values()), Counter[str]())
     code = codes.most_common(1)[0][0]
-    signature = replace(group.failure.signature, guarantee=catalog.guarantee_of(code), code=code)
+    signature = replace(group.failure.signature, guarantee=group.failure.guarantee_of(code), code=code)
     for target, seen in part.occurrences.items():
         if notable := [replace(failure, signature=signature) for failure in seen.notable if failure.codes]:
             occurrences[target] = Occurrences(max(seen.impact.values(), default=len(notable)), notable, seen.impact)

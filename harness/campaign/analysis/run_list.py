@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from onethrone.checker import fail_on
 from onethrone.checker.levels import NO_POLICY, WarningPolicy
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.summary import LongestTimes
@@ -185,7 +186,8 @@ class RunList:
 
     def _warning_codes(self, outcome: JobOutcome, *, accepted: bool = False) -> list[str]:
         """Returns the codes of a run's warnings that the user does not accept. `accepted` selects the rest instead."""
-        return [code for code in outcome.warnings if (self._policy.level_of_warning(code) == "accepted") == accepted]
+        levels = {code: self._policy.level_of_warning(code, count.causes) for code, count in outcome.warnings.items()}
+        return [code for code, level in levels.items() if (level == "accepted") == accepted]
 
     @cached_property
     def warnings(self) -> dict[str, WarningCount]:
@@ -215,7 +217,15 @@ class RunList:
     @property
     def promoted(self) -> list[str]:
         """The codes in `warnings` that count as failures, because the results were loaded with `--fail-on`."""
-        return [code for code in self.warnings if self._policy.level_of_warning(code) == "failure"]
+        level_of = self._policy.level_of_warning
+        return [code for code, count in self.warnings.items() if level_of(code, count.causes) == "failure"]
+
+    def untested_codes(self, planned: WarningPolicy) -> list[str]:
+        """Returns the codes that no run tested, among those that the plan or a later `--fail-on` names."""
+        tested = [outcome.tested_codes for outcome in self._outcomes if outcome.tested_codes is not None]
+        if not tested:
+            return []
+        return fail_on.missing([*planned.fail_on, *self._policy.fail_on], {code for codes in tested for code in codes})
 
     @cached_property
     def accepted(self) -> dict[str, int]:

@@ -299,7 +299,9 @@ def _worst_first(systems: Iterable[SystemResult]) -> tuple[SystemWarning, ...]:
 
 def _describe_worst(warning: SystemWarning) -> str:
     """Describes the worst warning for the headline, such as "etcd lost 3 of 90 acknowledged writes (...)."."""
-    sentence = name_cluster(warning.worst, warning.code, warning.name) if warning.counted.worst else warning.worst
+    sentence = warning.worst
+    if warning.counted.worst:
+        sentence = name_cluster(sentence, warning.code, warning.name, warning.counted.guarantee)
     if sentence.split()[0].istitle() and not sentence.startswith(warning.name):  # not a name such as n1
         sentence = _lower(sentence)
     rate = warning.rate

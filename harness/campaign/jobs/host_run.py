@@ -32,6 +32,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from onethrone.checker import catalog, failovers
+from onethrone.checker.fail_on import UNTESTED
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.insufficient_testing import NO_CHANGE, NO_FAULT
 from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER
@@ -71,7 +72,7 @@ HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "disturbed"})
 """Reason codes that blame an inconclusive run on the system under test. Such a run is not discarded."""
 TOO_SHORT_REASONS = frozenset(
-    {*failovers.CODES, NOT_TESTED, NO_CHANGE.code, NO_FAULT.code, NO_STORE_FAILOVER.code, OUT_OF_TIME}
+    {*failovers.CODES, NOT_TESTED, NO_CHANGE.code, NO_FAULT.code, NO_STORE_FAILOVER.code, OUT_OF_TIME, UNTESTED}
 )
 """Reason codes that only say that a run tested too little."""
 ORPHAN_S = 3600
@@ -211,7 +212,7 @@ def _record_verdict(verdict: Verdict, plan: CampaignPlan, job: Job, outcome: Job
         outcome.failure.folder = outcome.folder
     elif is_complete and verdict.valid_in_campaign is True:
         outcome.verdict = "passed"
-    elif is_complete and {reason.code for reason in verdict.inconclusive} - {OUT_OF_TIME} == {UNCONFIRMED}:
+    elif is_complete and {reason.code for reason in verdict.inconclusive} - {OUT_OF_TIME, UNTESTED} == {UNCONFIRMED}:
         outcome.verdict = "unconfirmed"
     outcome.note_checked(verdict)
     outcome.seconds = verdict.run["length_s"]

@@ -17,6 +17,7 @@ from typing import Literal
 
 import msgspec
 
+from onethrone.checker import catalog
 from onethrone.checker.dns_outages import name_cause
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.insufficient_testing import NO_CHANGE
@@ -82,6 +83,12 @@ class Failure(msgspec.Struct, omit_defaults=True):
     codes: list[str] = []
     """The violation code for each sentence in `impact`."""
     words: Vocabulary = ZAB
+
+    def guarantee_of(self, code: str) -> str | None:
+        """Returns the built-in guarantee under which this run reports a code, or None if the code is not built in."""
+        if code == self.signature.code:
+            return catalog.guarantee_of(code, [self.signature.guarantee])
+        return catalog.guarantee_of(code, [self.signature.guarantee, *self.also])
 
 
 def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure:
@@ -157,6 +164,8 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     """The guarantees that applied, but were never exercised."""
     counted_lost_writes: bool = False
     """Whether the run counted lost writes, whether or not the system rules such losses out."""
+    tested_codes: list[str] | None = None
+    """`Verdict.tested_codes`. None without a verdict, and in the campaigns of earlier versions."""
     without_failover: bool = False
     """Whether the run passed without testing a failover."""
     why_no_failover: str = ""
@@ -207,13 +216,14 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
         self.warnings = warning_counts.of_run(verdict, self.folder)
         self.fault_impact, self.kept_unsynced = FaultImpactCounts.of(verdict), bool(verdict.kept_unsynced)
         self.misses, self.reported_errors = Misses.of(verdict, self.folder), verdict.reported_errors
-        self.accepted = [impact.code for impact in verdict.accepted_impact]
+        self.accepted = list(dict.fromkeys(impact.code for impact in verdict.accepted_impact))
         if verdict.dns_outages:
             self.dns_outage = name_cause(verdict.dns_outages[0])
 
     def note_checked(self, verdict: Verdict) -> None:
         """Copies from the run's verdict which guarantees it tested."""
-        self.counted_lost_writes = any("lost" in result.stats for result in verdict.results)
+        self.counted_lost_writes = any(counts.is_verified for counts in verdict.writes)
+        self.tested_codes = verdict.tested_codes
         if self.verdict in ("passed", "failed"):
             self.checked = [result.name for result in verdict.results if result.has_held]
         self.untried = [result.name for result in verdict.results if result.status == "not tested"]

@@ -11,10 +11,10 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.impact import name_cluster
+from onethrone.checker.ledger import LOST_WRITE
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.journal import Amount, RunsOfJob
-
-LOST_WRITE = "lost-write"
 
 
 class WarningCount(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -31,6 +31,10 @@ class WarningCount(msgspec.Struct, frozen=True, omit_defaults=True):
     """For lost writes, their total over all these runs."""
     acknowledged: Amount = 0
     """For lost writes, the number of writes that these runs acknowledged."""
+    causes: tuple[str, ...] = ()
+    """The `ViolationRecord.causes` of all these warnings."""
+    guarantee: str = ""
+    """The guarantee that `worst` begins with."""
 
     def __add__(self, other: WarningCount) -> WarningCount:
         worse = max(self, other, key=lambda count: (bool(count.worst), count.extent))
@@ -39,16 +43,29 @@ class WarningCount(msgspec.Struct, frozen=True, omit_defaults=True):
             runs=self.runs + other.runs,
             lost=self.lost + other.lost,
             acknowledged=self.acknowledged + other.acknowledged,
+            causes=tuple(sorted({*self.causes, *other.causes})),
         )
 
 
 def of_run(verdict: Verdict, folder: str) -> dict[str, WarningCount]:
     """Returns the warnings of the single run in `folder`, by code."""
-    counts, findings = {}, verdict.findings
-    for impact in verdict.warning_impact:
-        worst, violation_type = findings[impact.violation - 1], catalog.violation_types().get(impact.code)
-        extent = tuple(map(float, violation_type.extent(worst))) if violation_type else ()
-        numbers = worst.numbers if impact.code == LOST_WRITE else {}
-        lost = int(numbers.get("lost_in_all", numbers.get("lost", 0)))
-        counts[impact.code] = WarningCount(1, impact.brief, folder, extent, lost, int(numbers.get("acknowledged", 0)))
-    return counts
+    return {impact.code: _of_code(verdict, impact.code, folder) for impact in verdict.warning_impact}
+
+
+def _of_code(verdict: Verdict, code: str, folder: str) -> WarningCount:
+    """Sums up one run's warnings with this code, which may belong to several guarantees."""
+    warnings = [warning for warning in verdict.warnings if warning.code == code]
+    first, *others = (impact for impact in verdict.warning_impact if impact.code == code)
+    sentences = [name_cluster(other.brief, code, verdict.cluster_under_test, other.guarantee) for other in others]
+    violation_type = catalog.type_of(first.guarantee, code)
+    writes = list(filter(None, map(verdict.writes_of, warnings))) if code == LOST_WRITE else []
+    return WarningCount(
+        runs=1,
+        worst=" ".join([first.brief, *sentences]),
+        folder=folder,
+        extent=tuple(map(float, violation_type.extent(warnings[0]))) if violation_type else (),
+        lost=sum(counts.lost for counts in writes),
+        acknowledged=sum(counts.acknowledged for counts in writes),
+        causes=tuple(sorted({cause for warning in warnings for cause in warning.causes})),
+        guarantee=first.guarantee,
+    )

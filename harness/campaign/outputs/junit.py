@@ -67,7 +67,7 @@ def _add_warnings_suite(suites: ET.Element, results: CampaignResults) -> None:
         return
     suite = ET.SubElement(suites, "testsuite", name="warnings")
     for warning in results.verdict.warnings:
-        message = f"{warning.worst} {warning.frequency}"
+        message = warning.text
         add_warning(suite, warning.code, warning.target, message, results.shrink_command(warning))
 
 

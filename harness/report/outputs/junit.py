@@ -22,6 +22,7 @@ from onethrone.checker import catalog
 from onethrone.checker.impact import describe_causes, worst_first
 from onethrone.checker.results import Result, Valid, ViolationRecord
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.next_steps import make_briefing
 from onethrone.harness.report.outputs.markdown import status_of
@@ -55,11 +56,13 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "", *, incidents: Inc
     for result in verdict.results:
         _add_guarantee(case := add_case(suite, result.name, name, 0.0), result)
         _add_fault_impact(case, [impact for impact in verdict.fault_impact if impact.guarantee == result.name])
-    for impact in verdict.warning_impact:
-        same = [warning for warning in verdict.warnings if warning.code == impact.code]
+    for code in dict.fromkeys(warning.code for warning in verdict.warnings):
+        impacts = [impact for impact in verdict.warning_impact if impact.code == code]
+        same = [warning for warning in verdict.warnings if warning.code == code]
         lines = [f"At {warning.time / 1e9:.3f} s: {warning.message}" for warning in same[:VIOLATIONS_SHOWN]]
-        hint = f"Add --fail-on {impact.code} to fail such runs, or --accept {impact.code} if this is expected."
-        add_warning(suite, impact.code, name, impact.text, "\n".join(filter(None, [*lines, impact.advice, hint])))
+        hint = f"Add --fail-on {code} to fail such runs, or --accept {code} if this is expected."
+        text = " ".join(with_subject(impact, verdict).text for impact in impacts)
+        add_warning(suite, code, name, text, "\n".join(filter(None, [*lines, impacts[0].advice, hint])))
     return document(suites)
 
 

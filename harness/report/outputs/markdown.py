@@ -113,7 +113,7 @@ def _policy_hint(verdict: Verdict) -> str:
     """Says how to fail on or accept the warnings of a run that passed with warnings. Returns "" for other runs."""
     if verdict.outcome != "warnings":
         return ""
-    codes = ",".join(warning.code for warning in verdict.warning_impact)
+    codes = ",".join(dict.fromkeys(warning.code for warning in verdict.warnings))
     return f"Add `--fail-on {codes}` to fail such runs, or `--accept {codes}` if this is expected."
 
 
@@ -172,7 +172,7 @@ def _applications(applications: Sequence[ApplicationView]) -> Iterator[str]:
         yield "\n".join(f"- {text(clause)}" for clause in [*application.downtime, application.requests])
         if application.rows:
             own = f"{text(application.name)} needed another"
-            heading = f"| at | fault | downtime | cluster recovered in | {own} | most common error |"
+            heading = f"| at | fault | downtime | cluster's share | {own} | most common error |"
             rows = (f"| {' | '.join(map(text, _outage_cells(row)))} |" for row in application.rows)
             yield "\n".join([heading, "|---|---|---|---|---|---|", *rows])
         if application.unlisted:

@@ -115,9 +115,9 @@ _CHECK_GUARANTEE = """\
             pytest.fail(f"{GUARANTEE} was violated. {outcome}", pytrace=False)
 """
 _CHECK_WARNING = """\
-        if any(violation.code == WARNING for violation in run.violations):
+        if any(WARNING in violation.names for violation in run.verdict.violations):
             pytest.fail(f"The {WARNING} warning came back. {outcome}", pytrace=False)
-        if any(warning.code == WARNING for warning in [*run.warnings, *run.accepted]):
+        if any(WARNING in finding.names for result in run.verdict.results for finding in result.findings):
             # pytest shows it in its warnings summary. To fail this test instead, add fail_on=WARNING to the marker.
             return
 """

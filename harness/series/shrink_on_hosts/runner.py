@@ -401,7 +401,7 @@ class HostSearch:
 
     def _violated(self) -> list[str]:
         """Returns the guarantees for which the search has a failing case, the worst first."""
-        codes = {catalog.guarantee_of(code): code for run in self._runs for code in reversed(run.codes)}
+        codes = {catalog.guarantee_of(code, run.violated): code for run in self._runs for code in reversed(run.codes)}
         guarantees = dict.fromkeys(guarantee for run in self._runs for guarantee in run.violated)
         return sorted(
             filter(self._smallest, guarantees), key=lambda name: catalog.impact_rank(name, codes.get(name, ""))

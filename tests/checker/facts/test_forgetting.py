@@ -264,7 +264,7 @@ def test_after_a_loss_later_writes_are_safe_again_once_the_cluster_has_settled(
     builder.create(4, at=at)
     verdict = builder.finish(10, WITHOUT_2).check(tmp_path)
     assert outcome(verdict)[1:] == (violations, {"lost-write"})
-    assert [violation.numbers["lost"] for violation in verdict.violations] == [1] * 3 * len(violations)
+    assert [violation.numbers["lost"] for violation in verdict.violations] == [1] * len(violations)
 
 
 @pytest.mark.parametrize(("raft", "expected"), [(True, is_fault_impact("lost-write")), (False, counts("lost-write"))])

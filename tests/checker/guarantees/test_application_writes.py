@@ -9,9 +9,13 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.results import Result
-from onethrone.checker.verdict import Verdict
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.series import goals
+from onethrone.harness.series.record import outcome_of
 from onethrone.harness.workloads.operations import ranges
+from tests.checker.history_builder import partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
 SECONDS = range(1, 60)
@@ -67,38 +71,89 @@ def test_a_write_with_an_unknown_outcome_may_be_listed_or_not(unknown_listed: ra
 
 @pytest.mark.parametrize(
     ("rules_out", "lost", "duplicate"),
-    [([], "warning", "warning"), (["lost-writes"], "failure", "warning"), (["duplicate-writes"], "warning", "failure")],
+    [
+        ([], "warning", "warning"),
+        (["lost-write"], "failure", "warning"),
+        (["duplicate-write"], "warning", "failure"),
+        (["lost-writes", "duplicate-writes"], "failure", "failure"),
+    ],
 )
 def test_only_what_the_user_rules_out_fails(rules_out: list[str], lost: str, duplicate: str, tmp_path: Path) -> None:
     verdict = failover(ACKNOWLEDGED - {10}, repeats=[21], rules_out=rules_out).check(tmp_path)
-    assert levels(verdict) == {"application-lost-write": lost, "application-duplicate-write": duplicate}
+    assert levels(verdict) == {"lost-write": lost, "application-duplicate-write": duplicate}
 
 
 def test_the_application_is_responsible_if_the_primary_kept_a_later_write(tmp_path: Path) -> None:
     (finding,) = result_of(failover(ACKNOWLEDGED - {10}).check(tmp_path)).findings
-    assert finding.numbers["application_responsible"]
+    assert finding.causes == ["application"]
 
 
 def test_the_application_is_responsible_for_what_it_acknowledged_without_a_primary(tmp_path: Path) -> None:
     builder = failover(ACKNOWLEDGED | {20, 23, 24}, in_outage="ok")
     (finding,) = result_of(builder.check(tmp_path)).findings
-    assert (finding.numbers["writes"], finding.numbers["application_responsible"]) == (2, 1)
+    assert (finding.numbers["lost"], finding.causes) == (2, ["application"])
 
 
 def test_nobody_is_blamed_for_the_last_write_before_the_primary_died(tmp_path: Path) -> None:
     (finding,) = result_of(failover(ACKNOWLEDGED - {19}).check(tmp_path)).findings
-    assert finding.code == "application-lost-write"
-    assert "application_responsible" not in finding.numbers
+    assert finding.code == "lost-write"
+    assert finding.causes == ["unknown"]
 
 
-def test_the_cluster_is_responsible_if_it_lost_other_writes_at_that_time(tmp_path: Path) -> None:
-    verdict = failover(ACKNOWLEDGED - {18, 19}, cluster_loses=[18, 19]).check(tmp_path)
-    assert levels(verdict) == {"application-write-lost-by-cluster": "warning"}
+@pytest.mark.parametrize(
+    ("lost", "lost_by", "outcome"),
+    [
+        ({17, 18}, {"cluster": 2}, "passed"),
+        ({16, 17}, {"cluster": 1, "unknown": 1}, "failed"),
+        ({18, 19}, {"cluster": 1, "unknown": 1}, "failed"),
+        ({10, 18}, {"cluster": 1, "application": 1}, "failed"),
+    ],
+)
+def test_the_cluster_is_responsible_only_between_two_of_its_own_losses(
+    lost: set[int], lost_by: dict[str, int], outcome: str, tmp_path: Path
+) -> None:
+    path = failover(ACKNOWLEDGED - lost, cluster_loses=[17, 18, 19]).write(tmp_path / "history.jsonl")
+    verdict = check(path, policy=WarningPolicy(fail_on=("lost-write",), accept=("lost-write:cluster",)))
+    assert [counts.lost_by for counts in verdict.writes] == [{"cluster": 3}, lost_by]
+    assert verdict.outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("has_two_primaries", "unreachable", "cause"),
+    [(False, "n1", "unknown"), (False, "n2", "cluster"), (True, "d1", "unknown"), (True, "n2", "cluster")],
+)
+def test_the_cluster_is_responsible_only_if_the_write_had_to_go_to_the_losing_primary(
+    has_two_primaries: bool, unreachable: str, cause: str, tmp_path: Path
+) -> None:
+    builder = failover(ACKNOWLEDGED - {17}, cluster_loses=[17, 18, 19])
+    builder.hit(partition("api", unreachable), 15, 19)
+    if has_two_primaries:
+        builder.promote("n2", 16)
+    (finding,) = result_of(builder.check(tmp_path)).findings
+    assert finding.causes == [cause]
+
+
+def test_a_list_that_may_be_capped_proves_nothing_against_the_application(tmp_path: Path) -> None:
+    (finding,) = result_of(failover(ACKNOWLEDGED - {5, 10, 40, 45}).check(tmp_path)).findings
+    assert (finding.causes, "page size" in finding.advice) == (["unknown"], True)
+
+
+def test_a_search_for_the_applications_loss_does_not_settle_for_the_clusters(tmp_path: Path) -> None:
+    original = failover(ACKNOWLEDGED - {10}, cluster_loses=[19]).check(tmp_path)
+    smaller = failover(ACKNOWLEDGED, cluster_loses=[19]).check(tmp_path)
+    (goal,) = goals.of_verdict(original)
+    assert [outcome_of(verdict, goal) for verdict in (original, smaller)] == ["violated", "held"]
+
+
+@pytest.mark.parametrize(("lists", "outcome"), [(True, "passed"), (False, "inconclusive")])
+def test_fail_on_needs_the_writes_of_every_writer_to_be_verified(lists: bool, outcome: str, tmp_path: Path) -> None:
+    path = failover(ACKNOWLEDGED if lists else None, lists=lists).write(tmp_path / "history.jsonl")
+    assert (check(path).outcome, check(path, policy=WarningPolicy(("lost-write",))).outcome) == ("passed", outcome)
 
 
 @pytest.mark.parametrize("listed", [range(1, 12), range(40, 60)], ids=["oldest", "newest"])
 def test_one_page_of_the_list_proves_no_loss(listed: range, tmp_path: Path) -> None:
-    verdict = failover(listed, rules_out=["lost-writes"]).check(tmp_path)
+    verdict = failover(listed, rules_out=["lost-write"]).check(tmp_path)
     assert not levels(verdict)
     assert [reason.code for reason in result_of(verdict).inconclusive] == ["incomplete-list"]
     assert verdict.valid == "unknown"
@@ -113,7 +168,7 @@ def test_a_loss_within_the_newest_page_does_not_make_the_older_writes_lost(tmp_p
 
 def test_a_list_that_ends_at_a_fault_has_lost_writes(tmp_path: Path) -> None:
     (finding,) = result_of(failover(range(1, 20)).check(tmp_path)).findings
-    assert finding.numbers["writes"] == 35
+    assert finding.numbers["lost"] == 35
 
 
 def test_without_a_final_list_the_run_is_inconclusive(tmp_path: Path) -> None:
@@ -137,6 +192,6 @@ def test_a_malformed_list_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("cluster_loses", [[], [3]])
 def test_an_unexplained_loss_says_if_all_direct_writes_were_kept(cluster_loses: list[int], tmp_path: Path) -> None:
-    verdict = failover(ACKNOWLEDGED - {19}, cluster_loses=cluster_loses, rules_out=["lost-writes"]).check(tmp_path)
+    verdict = failover(ACKNOWLEDGED - {19}, cluster_loses=cluster_loses, rules_out=["lost-write"]).check(tmp_path)
     assert "does not show whether" in verdict.summary
     assert ("The cluster lost none of" in verdict.summary) == (not cluster_loses)

@@ -74,7 +74,7 @@ def test_each_lost_value_counts(tmp_path: Path) -> None:
     for host in builder.hosts:
         builder.read_all(host, [[1, 1], [5, 5]], at=8.1)
     losses = [(v.servers, v.numbers["lost"], v.numbers["first"]) for v in builder.check(tmp_path).violations]
-    assert losses == [([host], 2, 2) for host in builder.hosts]
+    assert losses == [(builder.hosts, 2, 2)]
 
 
 def test_a_read_of_a_committed_value_that_returns_another_is_wrong(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ def with_calls(*calls: tuple[int, Any], **run: Any) -> HistoryBuilder:
 
 
 def test_it_agrees_with_an_exhaustive_search() -> None:
-    assert compare(500).keys() == {"passed", *(kind.code for kind in GUARANTEE.violation_types)} - {"lost-append"}
+    assert compare(500).keys() == {"passed", *(kind.code for kind in GUARANTEE.violation_types)} - {"lost-write"}
 
 
 @pytest.mark.parametrize(
@@ -143,9 +143,11 @@ def test_an_append_is_lost_only_if_no_stale_read_explains_its_absence(calls: Any
         builder.append(value, answer, host, at + n / 10)
     verdict = builder.check(tmp_path)
     assert verdict.valid == valid
+    (appends,) = (counts for counts in verdict.writes if counts.noun == "append")
+    assert appends.lost == sum(violation.numbers["lost"] for violation in verdict.violations)
     for violation in verdict.violations:
         record = RunEvidence.of(builder.ops, [violation])
-        assert violation.code == "lost-append"
+        assert violation.code == "lost-write"
         assert explain_violation(record, violation).lines
         assert list_picture.draw(violation, record.proof(violation))
 

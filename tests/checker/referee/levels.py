@@ -24,7 +24,7 @@ CODES = {
     "durability": ("lost-write", "aborted-read", "garbage-read"),
     "linearizable-reads": ("stale-read",),
     "linearizable": (
-        "lost-append",
+        "lost-write",
         "forked-list",
         "duplicate-append",
         "phantom-append",
@@ -97,7 +97,8 @@ def _levels(run: Op, code: str, finding: Finding, is_enforced: bool) -> Iterator
 def _level_of_warning(run: Op, code: str) -> str:
     policy = run.get("warning_policy", {})
     choices = dict.fromkeys(policy.get("accept", ()), ACCEPTED) | dict.fromkeys(policy.get("fail_on", ()), FAILED)
-    return choices.get(code, choices.get("all", WARNINGS))
+    # The referee only knows Onethrone's own clients, whose losses the cluster always causes.
+    return next((choices[name] for name in (f"{code}:cluster", code, "all") if name in choices), WARNINGS)
 
 
 def outcome(findings: Iterable[Rated]) -> Answer:

@@ -29,7 +29,7 @@ def linearizable(case: Case) -> Iterator[Answer | Finding]:
         if not has_an_order([op for op in ops if op["value"][0] == key], case.run):
             yield Finding(VIOLATED, CODES["linearizable"][1:])
         elif shown:
-            yield from (Finding(answer, ("lost-append",)) for answer in _losses(case, on_key))
+            yield from (Finding(answer, ("lost-write",)) for answer in _losses(case, on_key))
         finals = [op["type"] for invoke, op in on_key if op["f"] == "read-list" and _final_read_before(case, invoke)]
         if finals and "ok" not in finals:
             yield UNCERTAIN

@@ -66,9 +66,10 @@ def referee_answers(path: Path) -> dict[str, Answer]:
     }
     outcomes = {name: levels.outcome(findings) for name, findings in rated.items()}
     answers = {name: levels.without_warnings(outcome) for name, outcome in outcomes.items()}
-    for name, findings in rated.items():
-        answers |= {code: worst(one.as_code(code) for one in findings) for code in levels.CODES.get(name, ())}
-    outcome = worst([*outcomes.values(), _earned(run)])
+    for code in {code for name in rated for code in levels.CODES.get(name, ())}:
+        reporting = [name for name in rated if code in levels.CODES.get(name, ())]
+        answers[code] = worst(one.as_code(code) for name in reporting for one in rated[name])
+    outcome = worst([*outcomes.values(), _earned(run), _tested_for_fail_on(run)])
     return answers | {"verdict": levels.without_warnings(outcome), "outcome": outcome}
 
 
@@ -122,6 +123,17 @@ def _weakened(case: Case, name: str, answer: Answer) -> Answer:
         "disturbed" in case.end or changes(case).disputed or any("forgets" in f.value for f in faults(case))
     )
     return answer | UNCERTAIN if answer & VIOLATED and from_some_time else answer
+
+
+def _tested_for_fail_on(case: Case) -> Answer:
+    """A run cannot pass if `--fail-on` names a code of another kind of election, or lost writes without any write."""
+    testable = {
+        code for name in (LEASE_CHECKS if "lease" in case.run else CHECKS) for code in levels.CODES.get(name, ())
+    }
+    if not any(op["f"] in ("create", "append") and op["type"] == "ok" for op in case.file):
+        testable.discard("lost-write")
+    untestable = {code for codes in levels.CODES.values() for code in codes} - testable
+    return HELD if untestable.isdisjoint(case.run.get("warning_policy", {}).get("fail_on", ())) else UNCERTAIN
 
 
 def _earned(case: Case) -> Answer:

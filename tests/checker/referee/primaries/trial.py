@@ -83,7 +83,7 @@ def _level(run: Run, finding: Finding) -> str:
     if PRIMARY_CODES[finding.code] not in (NEVER, *run.value.get("unjudged", ())) and not finding.is_tolerated:
         return FAILED
     policy = run.value.get("warning_policy", {})
-    for name in (finding.code, "all"):
+    for name in (f"{finding.code}:cluster", finding.code, "all"):
         if name in policy.get("fail_on", ()):
             return FAILED
         if name in policy.get("accept", ()):

@@ -179,7 +179,8 @@ def test_every_output_of_a_campaign_with_warnings_is_about_the_worst_run(tmp_pat
     page = (campaign / "report.html").read_text()
     for text in (terminal.result(read), markdown.markdown(read), page, junit.junit(read).decode()):
         assert "PASSED WITH WARNINGS: etcd 3.4.23 lost 102 of 900 acknowledged writes" in text
-        assert "109 of their 1,800 acknowledged writes were lost" in text
+        assert "Total of these runs: 109 of 1,800 acknowledged writes lost" in text
+        assert text is page or "Worst run: Lost 102 of 900" in text  # the page has a column with that title
         assert "runs/lost-102" in text
     assert b'failures="0"' in junit.junit(read).splitlines()[1]
     assert results.read(campaign, {"fail_on": "lost-write"}).verdict.result.startswith("FAILED: etcd 3.4.23 lost 102")
@@ -187,6 +188,22 @@ def test_every_output_of_a_campaign_with_warnings_is_about_the_worst_run(tmp_pat
     comparison = compare.compare(counted_campaign(tmp_path / "old", WITH_FAST_VARIANTS[3:], runs[2]), campaign)
     assert (comparison.valid, comparison.outcome) == (True, "warnings")
     assert "has a new lost-write warning" in comparison.summary
+
+
+@pytest.mark.parametrize(("cause", "word"), [("cluster", "passed"), ("unknown", "failed")])
+def test_a_campaign_can_accept_only_the_losses_that_the_cluster_caused(cause: str, word: str, tmp_path: Path) -> None:
+    target, run = run_of_target("etcd")
+    run.warnings = {"lost-write": WarningCount(1, "Lost 3 of 9 acknowledged writes.", causes=("cluster", cause))}
+    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
+    assert results.read(campaign, {"fail_on": "lost-write", "accept": "lost-write:cluster"}).verdict.word == word
+
+
+@pytest.mark.parametrize(("tested", "word"), [(["lost-write"], "passed"), (["crash"], "inconclusive")])
+def test_one_run_of_a_campaign_must_test_what_fail_on_names(tested: list[str], word: str, tmp_path: Path) -> None:
+    first, second = run_of_target("etcd"), run_of_target("etcd")
+    first[1].tested_codes, second[1].tested_codes = [], tested
+    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], first, second)
+    assert results.read(campaign, {"fail_on": "lost-write"}).verdict.word == word
 
 
 def test_a_passing_campaign_shows_the_longest_outage_of_any_speed(tmp_path: Path) -> None:
