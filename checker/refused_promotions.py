@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from onethrone.checker import run_stats
-from onethrone.checker.facts.conditions import conditions, leaders
+from onethrone.checker.facts.conditions import conditions, expected_majority, leaders
 from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
@@ -97,16 +97,27 @@ def explain(table: Table, finding: ViolationRecord) -> bool:
     if others := _eligible(table, finding.servers) - standing.keys():
         finding.message += f", but that does not explain why {join_with_and(sorted(others))} did not take over"
         return False
+    if uncertainty(table, finding):
+        return False
     finding.explained_by, finding.setting = SETTING, settings
     finding.advice = f"{quotes}. Relax {settings} only if you prefer lost writes to such an outage"
     return True
 
 
 def uncertainty(table: Table, finding: ViolationRecord) -> Reason | None:
-    """Returns why a setting may explain this outage although only some of the replicas were refused, or None."""
+    """Returns why it is unknown whether the refusals during this outage explain it, or None."""
+    refused, eligible = set(_standing_in(table, finding)), _eligible(table, finding.servers)
     is_synchronous = table.run.replication is not None and table.run.replication.synchronous
-    if is_synchronous and set() < _standing_in(table, finding).keys() < _eligible(table, finding.servers):
+    if is_synchronous and refused and refused != eligible:
         return Reason("not-reported", "a setting ruled out a replica that may have been the only synchronous standby")
+    if refused and refused == eligible:
+        # An uncertainty may have cut the finding short, and must not hide that the outage outlasted the refusals.
+        majorities = expected_majority(table, "sure")
+        majority = majorities.at(finding.time)
+        whole = majorities.where(lambda one: one and one == majority) & Intervals(run_stats.outages(table))
+        for since, until in whole.overlapping(finding.time, finding.time + 1):
+            if _standing(table, eligible, since, until).keys() != eligible:
+                return Reason("uncertain", "a setting explains only the part of the outage that is certain")
     return None
 
 

@@ -53,6 +53,17 @@ def test_the_verdict_when(times: Iterable[int], options: dict[str, Any], outcome
         assert compare(builder, tmp_path / "compared.jsonl")[1] == []
 
 
+def test_an_uncertainty_does_not_hide_that_the_refusals_stopped(tmp_path: Path) -> None:
+    builder = outage()
+    refuse(builder, "n3", range(13, 24))
+    builder.add("nemesis", "invoke", "pause", {"fault": "x", "step": "start", "effects": [{"paused": ["n3"]}]}, at=24)
+    for step in ("invoke", "ok"):
+        builder.add("nemesis", step, "pause", {"fault": "x", "step": "stop", "verified": True}, at=30)
+    verdict = builder.finish().check(tmp_path)
+    assert verdict.outcome == "inconclusive"
+    assert "explains only the part" in " ".join(verdict.reasons)
+
+
 @pytest.mark.parametrize("is_due", [True, False])
 def test_one_warning_names_the_setting_the_line_and_the_whole_outage(is_due: bool, tmp_path: Path) -> None:
     builder = outage()
