@@ -96,7 +96,7 @@ def _add_refused_outages(table: Table, findings: Findings, reported: Intervals) 
     for (since, until), hosts in refused_promotions.outages(table):
         if not reported.overlapping(since, until):
             length_s = seconds(until - since)
-            message = f"there was no {table.run.words.leader} for {length_s} s"
+            message = f"no replica took over for {format_duration(length_s)}"
             finding = findings.new(NO_LEADER, message, [], hosts, until, duration_s=length_s)
             finding.since, finding.until = since, until
             findings.append(finding, (), is_tolerated=True)
