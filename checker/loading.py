@@ -16,7 +16,6 @@ from onethrone.checker.facts import (
     servers,
     services,
     sizes,
-    starvation,
     uncertainties,
     voter_counts,
 )
@@ -29,7 +28,6 @@ from onethrone.checker.schema import InvalidValue, RunOp, State, Stored
 
 FACTS = (
     sizes.facts,
-    starvation.facts,
     kubelet.facts,
     servers.facts,
     servers.broken_disks,

@@ -273,22 +273,22 @@ def _cores_by_user(table: Table, machine: list[Op]) -> dict[str, float]:
 
 
 def _reason(shortage: Shortage) -> Reason:
-    """Says which hosts lost how much time, who used the CPU meanwhile, and what to do about it."""
+    """Says which hosts lost time, who used the CPU meanwhile, and what to do about it."""
     table, hosts, span = shortage.table, shortage.hosts, (shortage.since, shortage.until)
     waiting = {str(op.process) for op in _reports(table, hosts, *span) if op.value.waited_ns}
     names = sorted(waiting.union(delay.host for delay in delays(table, hosts, *span)) or hosts, key=table.run.sid)
-    message = f"{join_with_and(names)} waited for a CPU for up to {format_duration(seconds(shortage.lost.length_ns))}"
-    main_user = None
+    main_user, usage = None, ""
     if machine := _reports(table, ["controller"], *span):
         cores = _cores_by_user(table, machine)
         main_user = max(cores, key=cores.__getitem__)
-        users = join_with_and([f"{user} used {used:.1f}" for user, used in cores.items()])
-        message += f" (CPU cores: {machine[0].value.cores:g}, of which {users})"
+        users = ", ".join(f"{user} {used:.1f}" for user, used in cores.items())
+        usage = f" (cores used: {users})"
     spins = _spins(table, hosts, *span)
     if any(spin.is_runaway for spin in spins) or (spins and main_user == _SERVERS):
-        message += f"; the servers used the CPU themselves: {spinning(table, hosts, *span)}"
-        return Reason("spinning", f"{message}; look for a busy loop, or give each server its own core", tuple(names))
-    return Reason("starved", f"{message}; {_ADVICE[main_user or _OUTSIDE]}", tuple(names))
+        advice = "look for a busy loop, or give each server its own core"
+        return Reason("spinning", f"the servers were spinning, and competed for the CPU{usage}; {advice}", tuple(names))
+    advice = _ADVICE[main_user or _OUTSIDE]
+    return Reason("starved", f"{join_with_and(names)} waited for a CPU{usage}; {advice}", tuple(names))
 
 
 def notes(table: Table) -> list[str]:

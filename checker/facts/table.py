@@ -1,7 +1,7 @@
 """The table of facts: everything that a guarantee can know about a run (docs/checking.md, "The model").
 
-Each `Fact` certainly holds at some times (`sure`), and possibly holds at more times (`may`). Clock errors, unanswered
-faults and CPU-starved hosts only widen the gap between the two. Anything that cannot be expressed that way, such as
+Each `Fact` certainly holds at some times (`sure`), and possibly holds at more times (`may`). Clock errors and
+unanswered faults only widen the gap between the two. Anything that cannot be expressed that way, such as
 lost reports, is an `Uncertainty`: a span of time in which certain proofs do not count.
 
     ops                  invoke    ok     n1 LOOKING ± error     invoke    ok

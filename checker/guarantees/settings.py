@@ -46,7 +46,6 @@ WHY_UNTESTABLE: Final = {
     "maximum_lag_on_failover": "the history does not record WAL positions",
 }
 """Why some well-known settings are never tested."""
-STARVED: Final = Reason("starved", "a host was short of CPU time just then")
 
 
 class Trial(NamedTuple):

@@ -10,11 +10,12 @@ The lock is examples/leases/kazoo-corrected.toml. Patroni's warning is for write
 from __future__ import annotations
 
 import lzma
+import re
 from pathlib import Path
 
 import pytest
 
-from onethrone.checker.verdict import check
+from onethrone.checker.verdict import Verdict, check
 
 CONTROLS = Path(__file__).with_name("controls")
 OUTCOMES = {
@@ -31,15 +32,29 @@ OUTCOMES = {
 """The outcomes with release 0.6. On a busy machine, a run may also be inconclusive."""
 
 
-def lines_of(name: str) -> list[bytes]:
-    return lzma.decompress((CONTROLS / f"{name}.jsonl.xz").read_bytes()).splitlines(keepends=True)
+def recording(name: str) -> str:
+    return lzma.decompress((CONTROLS / f"{name}.jsonl.xz").read_bytes()).decode()
+
+
+def checked(history: str, folder: Path) -> Verdict:
+    (folder / "history.jsonl").write_text(history)
+    return check(folder / "history.jsonl")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", OUTCOMES)
 def test_a_correct_system_never_fails_and_passes_on_an_idle_machine(name: str, tmp_path: Path) -> None:
-    (tmp_path / "history.jsonl").write_bytes(b"".join(lines_of(name)))
-    verdict = check(tmp_path / "history.jsonl")
+    verdict = checked(recording(name), tmp_path)
     allowed = {OUTCOMES[name]} if name.endswith("-idle") else {OUTCOMES[name], "inconclusive"}
     assert verdict.outcome in allowed, verdict.summary
     assert "spinning" not in [reason.code for reason in verdict.inconclusive]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("system", "deadline_s"), [("etcd", 4), ("zookeeper", 12)])
+def test_only_the_cpu_rules_keep_a_loaded_run_from_failing(system: str, deadline_s: int, tmp_path: Path) -> None:
+    """The default deadlines are generous, so this uses tighter ones that the idle recordings still meet."""
+    history = re.sub(r'"convergence_s":[\d.]+', f'"convergence_s":{deadline_s}', recording(f"{system}-loaded"))
+    assert checked(history, tmp_path).outcome == "inconclusive"
+    unmeasured = re.sub(r'"f":"(cpu-wait|starved|recovered)"', '"f":"ignored"', history)
+    assert checked(unmeasured, tmp_path).outcome == "failed"

@@ -98,9 +98,9 @@ def test_spinning_servers_are_named(until: int, ran: float, waited: float, expec
 @pytest.mark.parametrize(
     ("run_cores", "ran", "user", "advice"),
     [
-        (0.5, 0.1, "other programs used 1.5", "a less busy machine"),
-        (1.8, 0.1, "Onethrone used 1.5", "more cores, fewer clients"),
-        (1.8, 0.4, "the servers used 1.2", "more cores, fewer servers"),
+        (0.5, 0.1, "other programs 1.5", "a less busy machine"),
+        (1.8, 0.1, "Onethrone 1.5", "more cores, fewer clients"),
+        (1.8, 0.4, "the servers 1.2", "more cores, fewer servers"),
     ],
 )
 def test_the_advice_depends_on_who_used_the_cpu(run_cores: float, ran: float, user: str, advice: str) -> None:

@@ -1,4 +1,4 @@
-"""A deadline that is missed while servers wait for a CPU (checker/facts/cpu_waits.py).
+"""A deadline that is missed while servers wait for a CPU (checker/facts/cpu.py).
 
 The deadline for a leader is 3.2 s here, and the failure detection time is 0.2 s.
 """
@@ -34,9 +34,9 @@ def outage(length_s: float) -> HistoryBuilder:
         (3.5, 99, BUSY, "starved"),
         (4.5, 99, MILDLY_BUSY, "starved"),  # each of three servers waits a tenth of the time
         (4.7, 99, MILDLY_BUSY, "no-leader"),
-        (7.2, 4, BUSY, "starved"),  # a stall explains its 0.9 s, and a second attempt
-        (7.4, 4, BUSY, "no-leader"),
-        (70, 99, BUSY, "no-leader"),
+        (4.0, 4, BUSY, "starved"),  # the deadline starts again after the stall
+        (4.4, 4, BUSY, "no-leader"),
+        (70, 99, BUSY, "starved"),
         (4.9, 99, THREE_SPIN, "no-leader"),
         (8.1, 99, FIVE_SPIN, "no-leader"),
     ],
@@ -51,10 +51,10 @@ def test_a_missed_deadline_is_inconclusive_as_far_as_the_waits_explain_it(
 
 @pytest.mark.parametrize(("gap_ns", "expected"), [(20_000, "starved"), (150_000_000, "no-leader")])
 def test_a_stall_goes_on_across_the_small_gaps_between_reports(gap_ns: int, expected: str, tmp_path: Path) -> None:
-    builder, span_ns = outage(7), 200_000_000
-    value = {"span_ns": span_ns, "ran_ns": 20_000_000, "waited_ns": 180_000_000}  # alone, too short for a stall
-    for number in range(1, 9):
-        builder.add("n3", "info", "cpu-wait", value, at=3 + number * (span_ns + gap_ns) / 1e9)
+    builder, span_ns = outage(5), 150_000_000
+    value = {"span_ns": span_ns, "ran_ns": 15_000_000, "waited_ns": 135_000_000}  # alone, too short for a stall
+    for number in range(1, 3):
+        builder.add("n3", "info", "cpu-wait", value, at=5 + number * (span_ns + gap_ns) / 1e9)
     assert answer(checked(builder, tmp_path)) == expected
 
 
@@ -63,7 +63,7 @@ def test_the_reason_says_who_waited_for_how_long_and_what_to_do(tmp_path: Path) 
     builder.wait_for_cpu("n1 n3", 3, 5)
     (reason,) = checked(builder, tmp_path).inconclusive
     assert reason.message.endswith(
-        "(deadline 3.2 s), but n1 and n3 waited for a CPU for up to 1.8 s of that time; "
+        "(deadline 3.2 s), but n1 and n3 waited for a CPU; "
         "repeat the run on a less busy machine, or with fewer servers or longer timeouts"
     )
 

@@ -107,28 +107,13 @@ def convergence(builder: HistoryBuilder, folder: Path) -> str:
     return verdict_labels(builder.check(folder))["convergence"]
 
 
-@pytest.mark.parametrize(("length_s", "verdict"), [(CONVERGENCE_S + 0.15, "passed"), (CONVERGENCE_S + 0.16, "failed")])
-def test_a_host_that_stood_still_gets_an_allowance_for_its_delay_only(
-    length_s: float, verdict: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize(
+    ("length_s", "verdict"), [(CONVERGENCE_S + 0.1, "inconclusive"), (CONVERGENCE_S + 0.11, "failed")]
+)
+def test_a_host_that_stood_still_may_have_lost_only_its_delay(length_s: float, verdict: str, tmp_path: Path) -> None:
     builder = outage(good(), length_s)
-    builder.add("n1", "info", "starved", {"late_ns": 150_000_000, "stood_still": True}, at=8)
+    builder.add("n1", "info", "starved", {"late_ns": 100_000_000, "stood_still": True}, at=8)
     builder.add("n1", "info", "recovered", {"stood_still": True}, at=10)
-    assert convergence(builder, tmp_path) == verdict
-
-
-@pytest.mark.parametrize(("stall_at", "verdict"), [(7.7, "inconclusive"), (10, "passed")])
-def test_a_stall_explains_an_outage_only_if_what_follows_it_meets_the_deadline(
-    stall_at: float, verdict: str, tmp_path: Path
-) -> None:
-    """Two servers crash, so nobody can be blamed."""
-    builder = outage(good(), 6)
-    for host in ("n1", "n2"):
-        builder.stopped(host, at=7.65)
-        builder.started(host, at=13.4)
-        builder.state(host, at=13.45, accepted_epoch=2, current_epoch=2)
-    builder.add("n3", "info", "starved", {"late_ns": 700_000_000, "stood_still": True}, at=stall_at)
-    builder.add("n3", "info", "recovered", {"stood_still": True}, at=stall_at + 0.7)
     assert convergence(builder, tmp_path) == verdict
 
 

@@ -193,6 +193,16 @@ def test_frequent_faults_do_not_hide_leaders_that_keep_resigning(
     assert len(warnings(builder, tmp_path)) == expected
 
 
+@pytest.mark.parametrize(("count", "expected"), [(3, 0), (4, 3)])
+def test_a_loss_after_a_stall_does_not_make_coincidences_frequent(count: int, expected: int, tmp_path: Path) -> None:
+    builder = cluster()
+    starve(builder, 0.8)
+    for number in range(1, count + 1):
+        builder.fault(f"f{number}", "partition", partition("n3", "n1 n2"), 20 * number, 20 * number + 2)
+        falls(builder, 20 * number + 3, "n1", 1 + number)
+    assert len(warnings(builder, tmp_path)) == expected
+
+
 @pytest.mark.parametrize("uncertainty", ["busy", "shortened", "missing", "shutdown", "crash", "simulated"])
 def test_no_warning_without_proof(uncertainty: str, tmp_path: Path) -> None:
     runs: dict[str, dict[str, Any]] = {"shortened": {"speedup": 4}, "simulated": {"simulated": True}}

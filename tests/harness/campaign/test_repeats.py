@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gzip
 import json
 import shutil
 from collections.abc import Iterator
@@ -274,6 +275,15 @@ def finish_starved_run(state: CampaignState) -> Job:
     recorded = written_schedule.complete({"faults": faults}, servers=3, seed=1)
     recorded.save(state.folder / outcome.folder / "schedule.json")
     return job
+
+
+def test_a_run_whose_servers_spin_is_repeated_without_blaming_the_machine(state: CampaignState) -> None:
+    recorded = Path(__file__).parents[2] / "checker/recorded/livelock-on-an-unknown-machine.jsonl.gz"
+    outcome = finish_run(state, first_run(state), gzip.decompress(recorded.read_bytes()).decode())
+    assert (outcome.verdict, outcome.starved, len(state.waiting)) == ("discarded", True, 1)
+    state.append("over", why=TIME_UP)
+    assert "the servers were spinning" in decide(state.plan, state.totals).sentence
+    assert list(state.totals.lost.causes) == ["the servers used up the CPU themselves, as in a busy loop"]
 
 
 def start_rerun(state: CampaignState, left_s: float) -> tuple[str, JobSpec]:
