@@ -28,6 +28,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.events import grouping
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import RunEvent
+from onethrone.harness.report.events.log_differences import LogDifference, log_differences
 from onethrone.harness.report.events.sources import SOURCES, all_events, describe_op
 from onethrone.harness.report.events.window import ExplainedPeriod, window_of
 from onethrone.harness.report.formatting import sentence, timestamp, visible
@@ -83,10 +84,11 @@ class Explanation(NamedTuple):
     """The period that shows the harm and nearby faults, in nanoseconds since the run began."""
     context: str = ""
     """Sentences that introduce the lines: whether the cause is known, and each server's role before the first line."""
+    logs: Sequence[LogDifference] = ()
 
     def __str__(self) -> str:
         """Returns the explanation as plain text."""
-        return "\n".join(filter(None, [self.why, self.context, *map(str, self.lines)]))
+        return "\n".join(filter(None, [self.why, self.context, *map(str, self.lines), *map(str, self.logs)]))
 
     def in_full(self) -> Explanation:
         """Returns the explanation with a line for each event."""
@@ -144,6 +146,7 @@ def explain_violation(evidence: RunEvidence, finding: ViolationRecord, is_brief:
         list(finding.servers),
         _focus(window.harm, lines, timeline.now),
         visible(" ".join(filter(None, context))),
+        [] if is_brief else list(log_differences(evidence, finding, window)),
     )
 
 
@@ -160,9 +163,7 @@ def _proof_events(
     told = {index for event in events for index in event.ops}
     by_name: defaultdict[str, list[Op]] = defaultdict(list)
     for op in evidence.proof(finding):
-        # A fault's line covers all of its ops. A finding with a period cites states only for their roles.
-        is_covered = op.process == "nemesis" or (op.f == "state" and finding.since is not None)
-        if not is_covered and window.since <= op.time <= window.until:
+        if window.since <= op.time <= window.until and _is_telling(op, finding, evidence.timeline):
             by_name[op.f].append(op)
     for ops in by_name.values():
         # A proof may cite hundreds of similar requests. The report links to all of them.
@@ -174,6 +175,14 @@ def _proof_events(
     if "waited_s" in finding.numbers:
         roles = _roles_before(all_events(evidence, evidence.timeline_of(finding)), finding.time)
         yield RunEvent(finding.time, f"the deadline passes. Last known roles: {roles or 'none'}", "missed deadline")
+
+
+def _is_telling(op: Op, finding: ViolationRecord, timeline: Timeline) -> bool:
+    """Returns False for a cited op that only marks a time, or that repeats what the faults and the roles say."""
+    if op.process == "nemesis" or op.f == "phase":
+        return False
+    is_shutdown = op.f == "stopped" and op.time >= timeline.shutdown
+    return finding.since is None or not (op.f == "state" or is_shutdown)
 
 
 def _line(events: Sequence[RunEvent], timeline: Timeline, is_brief: bool) -> ExplanationLine:

@@ -92,10 +92,14 @@ class Example(NamedTuple):
     folder: str
     impact: list[str]
     why: str
-    """The cause in one sentence."""
+    """The checker's message."""
     explanation: str
     events: tuple[tuple[float, str], ...] = ()
     """The sentences of `explanation`, each after its time in seconds. Empty if the run could not be read."""
+    context: str = ""
+    """The sentences that introduce the events."""
+    logs: tuple[str, ...] = ()
+    """How the logs of the failure differ from the usual logs."""
 
     def __str__(self) -> str:
         return " ".join(filter(None, [f"{self.title}:", *self.impact, self.why]))
@@ -289,6 +293,8 @@ def _example_from_case(case: ShrunkCase, reading: _RecheckedRun) -> Example:
         why,
         " ".join(explanation),
         reading.events,
+        reading.explanation.context,
+        tuple(map(str, reading.explanation.logs)),
     )
 
 
@@ -296,7 +302,16 @@ def _example_from_worst_run(failure: SystemFailure, folder: str, reading: _Reche
     """Builds the example from the failure's worst run, which is saved in `folder`."""
     title = f"{'Failing run' if failure.runs == 1 else 'Worst run'} (seed {failure.worst.seed})"
     explanation = " ".join(line.text for line in reading.explanation.lines)
-    return Example(title, folder, by_system.impact(failure.worst), reading.explanation.why, explanation, reading.events)
+    return Example(
+        title,
+        folder,
+        by_system.impact(failure.worst),
+        reading.explanation.why,
+        explanation,
+        reading.events,
+        reading.explanation.context,
+        tuple(map(str, reading.explanation.logs)),
+    )
 
 
 def _test_commands(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> Iterator[NextStep]:

@@ -75,6 +75,7 @@ def _failure(about: FailureDetails, campaign: Path) -> str:
     facts = [
         *about.lines(campaign),
         explanation and f"What happened in that run: {explanation}",
+        *about.example.logs,
         f"First failing run (seed {first.seed}), at {first.at_s:.3f} s: {first.message}.",
     ]
     expected = " (expected by the plan)" if failure.expected else ""

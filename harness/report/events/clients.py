@@ -27,22 +27,24 @@ REPEATS_MIN = 3
 
 
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
-    """Yields the first and the last cited write that a cited final read lacks, and the clients' most common error."""
+    """Yields the first and the last write that a cited final read lacks, and the clients' most common error."""
+    if finding.application:
+        return
     proof = evidence.proof(finding)
-    for read in [op for op in proof if (op.f, op.type) == ("read-all", "ok")][-1:]:
-        missing = [op for op in proof if (op.f, op.type) == ("create", "ok") and not _has(read, op)]
-        for write in missing[:1] + missing[1:][-1:]:
-            text = f"{_write_clause(write, evidence.timeline)}. {_whereabouts(evidence, write, read)}"
-            yield RunEvent(
-                write.time, text, "write", (write.server,) if write.server else (), (write.index, read.index)
-            )
-    if not finding.application:
-        failed = [op for op in evidence.failed_requests if op.f in BUILT_IN and op.server in (None, *finding.servers)]
-        yield from most_common_error(failed, finding)
-    if finding.code == "aborted-read":  # Its proof has the read or the failed write, but never both.
-        for op in evidence.failed_requests:
-            if (op.f, op.value) == ("create", finding.numbers.get("first")):
-                yield RunEvent(op.time, _write_clause(op, evidence.timeline), "write", ops=(op.index,))
+    # A write that was never acknowledged is in no proof, but shows when the trouble began.
+    first = "create", finding.numbers.get("first")
+    unacknowledged = [op for op in evidence.failed_requests if (op.f, op.value) == first]
+    writes = unacknowledged + [op for op in proof if (op.f, op.type) == ("create", "ok")]
+    reads = [op for op in proof if (op.f, op.type) == ("read-all", "ok")]
+    missing = [write for write in writes if reads and not _has(reads[-1], write)]
+    for write in (missing[:1] + missing[1:][-1:]) or unacknowledged:
+        text, ops = _write_clause(write, evidence.timeline), [write.index]
+        if missing:
+            text += f". {_whereabouts(evidence, write, reads[-1])}"
+            ops += [read.index for read in reads]
+        yield RunEvent(write.time, text, "write", (write.server,) if write.server else (), tuple(ops))
+    failed = [op for op in evidence.failed_requests if op.f in BUILT_IN and op.server in (None, *finding.servers)]
+    yield from most_common_error(failed, finding)
 
 
 def _has(read: Op, write: Op) -> bool:

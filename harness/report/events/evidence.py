@@ -9,6 +9,7 @@ from pathlib import Path
 
 from onethrone.checker.history import FILE_NAMES, History, Op, ordered
 from onethrone.checker.results import ViolationRecord
+from onethrone.harness.report.server_logs.comparison import LogComparer
 from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.timeline.timeline import Timeline
 from onethrone.harness.timeline.transitions import ServerTransition
@@ -39,6 +40,7 @@ class RunEvidence:
         self.last_answers: dict[tuple[str, str | None], Op] = {}
         """The last successful request, by its `f` and its server."""
         self._logs = logs or ServerLogs()
+        self.log_comparer = LogComparer(self._logs, timeline)
         self._unread_folder: Path | None = None
         """The run's folder, until its logs have been read."""
         self._cited: dict[int, Op | None] = {index: None for finding in findings for index in finding.ops}

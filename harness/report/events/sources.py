@@ -19,8 +19,8 @@ from onethrone.harness.report.events import (
 )
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import RunEvent
-from onethrone.harness.report.formatting import as_dict, compact, in_quotes, truncate
-from onethrone.harness.timeline.timeline import PHASE_NAMES, Timeline
+from onethrone.harness.report.formatting import compact, in_quotes, truncate
+from onethrone.harness.timeline.timeline import Timeline
 
 SOURCES = (
     faults.SOURCE,
@@ -55,9 +55,6 @@ def describe_op(op: Op, timeline: Timeline) -> str:
         return clients.describe_other_request(op)
     if (text := note_text(op)) is not None:
         return f"note from the test: {in_quotes(text)}"
-    if op.f == "phase":
-        phase = str(as_dict(op.value).get("phase"))
-        return "the run begins to shut down" if phase == "end" else f"the {PHASE_NAMES.get(phase, phase)} begins"
     if op.f == "end":
         return "the run ends"
     return f"{op.process} reports {op.f} {truncate(compact(op.value), clients.VALUE_MAX)}"

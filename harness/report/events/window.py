@@ -21,7 +21,8 @@ from onethrone.harness.report.events.interface import RunEvent
 from onethrone.harness.timeline.timeline import Timeline
 
 SUSPECTS_MAX = 2
-"""If a finding singles out at most this many servers, its window includes the last fault on each of them."""
+"""If a finding singles out at most this many servers, its window includes the last recent fault on each."""
+RECENT_NS = 120 * 10**9
 AFTERMATH_NS = 300_000_000
 """The checker ends a period as early as the history allows, so the event that ends it may come this much later."""
 SLACK_NS = 100_000_000
@@ -54,13 +55,15 @@ def window_of(evidence: RunEvidence, finding: ViolationRecord, about: Sequence[R
         harm = finding.since, finding.until
         times += [finding.since, finding.time, finding.until + AFTERMATH_NS]
         times += [op.time for op in proof if op.time > finding.until]
+        if len(finding.servers) <= SUSPECTS_MAX:
+            times += [time for host in finding.servers for time in _times_hit(timeline, host, finding.since)[-1:]]
     else:
         began = min([finding.time, *times])
-        harm = next((span for span in finding.spans if span[1] >= began), (began, finding.time))
+        harm = next((span for span in finding.spans if span[0] - SLACK_NS <= began <= span[1]), (began, finding.time))
         times += [finding.time, *harm, *(op.time for op in proof)]
     onsets = [time for host in finding.servers if (time := _unsettled_since(timeline, host, harm[0])) is not None]
-    if len(finding.servers) <= SUSPECTS_MAX:
-        times += [time for host in finding.servers for time in _times_hit(timeline, host, harm[0])[-1:]]
+    # The checker may name a fault that ended long ago, such as one that wiped a disk.
+    times += [timeline.faults[one["fault"]].since for one in finding.faults if one["fault"] in timeline.faults]
     since = _start_of_faults(timeline, min([*times, *onsets]), evidence.is_shrunk)
     moments = [*onsets, harm[0], min(harm[1], finding.time)]
     return ExplainedPeriod(
@@ -69,9 +72,9 @@ def window_of(evidence: RunEvidence, finding: ViolationRecord, about: Sequence[R
 
 
 def _times_hit(timeline: Timeline, host: str, until: int) -> list[int]:
-    """Returns when each fault that was aimed at a host began, up to the time `until`."""
+    """Returns when each fault that was aimed at a host began, in the `RECENT_NS` before `until`."""
     faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.targets)
-    return sorted(fault.since for fault in faults if fault.since <= until)
+    return sorted(fault.since for fault in faults if until - RECENT_NS <= fault.since <= until)
 
 
 def _unsettled_since(timeline: Timeline, host: str, time: int) -> int | None:

@@ -163,6 +163,8 @@ def _explanation(explanation: Explanation) -> Iterator[str]:
             f"{number}. **{timestamp(line.time)}** {text(line.text)}"
             for number, line in enumerate(explanation.lines, 1)
         )
+    if explanation.logs:
+        yield "\n".join(f"- {text(str(difference))}" for difference in explanation.logs)
 
 
 def _applications(applications: Sequence[ApplicationView]) -> Iterator[str]:

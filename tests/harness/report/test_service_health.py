@@ -9,6 +9,8 @@ import msgspec
 from onethrone.checker.history import read
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import explanation_of
+from onethrone.harness.report.outputs.markdown import run_markdown
+from onethrone.harness.report.outputs.page import render
 from onethrone.harness.results import log_index
 from tests.checker.service_histories import ended, fails, passes, with_api
 
@@ -34,6 +36,9 @@ def test_the_explanation_quotes_the_check_and_the_log(tmp_path: Path) -> None:
         (6, 'The health check of api fails: it exited with code 22 and printed "HTTP 503".'),
         (80, 'The health check of api fails: it exited with code 22 and printed "HTTP 503".'),
     ]
+    assert 'Logged only here by api, at 70.000 s: "error: pool is closed"' in str(explanation)
+    assert "Logged only here by api" in run_markdown(tmp_path, verdict)
+    assert "<b>Logged only here</b>" in render(build(tmp_path, verdict), "")
     assert explanation.faults == ["f1"]
 
 
