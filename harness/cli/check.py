@@ -259,6 +259,8 @@ def _findings(
         if position == 0 and explain is not None:
             evidence = explain(violation).in_full()._replace(why="")
             lines += [f"      {line}" for line in str(evidence).splitlines()]
+        elif violation.gap:
+            lines.append(f"      {violation.gap.describe()}")
         if position == 0 and violation.advice:
             lines.append(f"      advice: {violation.advice}")
     if count > VIOLATIONS_SHOWN:

@@ -83,7 +83,7 @@ class Explanation(NamedTuple):
     focus: tuple[int, int] | None
     """The period that shows the harm and nearby faults, in nanoseconds since the run began."""
     context: str = ""
-    """Sentences that introduce the lines: whether the cause is known, and each server's role before the first line."""
+    """What introduces the lines: the sum for a deadline, whether the cause is known, and the roles at the start."""
     logs: Sequence[LogDifference] = ()
 
     def __str__(self) -> str:
@@ -138,7 +138,11 @@ def explain_violation(evidence: RunEvidence, finding: ViolationRecord, is_brief:
     lines = [_line(group, timeline, is_brief) for group in groups]
     near = [event for group in groups if len(group) <= LISTED_MAX for event in group if event.time >= window.near_since]
     roles = _roles_before(of_run, window.since)
-    context = [_describe_cause(finding, events), roles and f"Roles before these events: {roles}."]
+    context = [
+        finding.gap.describe() if finding.gap else "",
+        _describe_cause(finding, events),
+        roles and f"Roles before these events: {roles}.",
+    ]
     return Explanation(
         _summary(finding),
         lines,
@@ -172,7 +176,7 @@ def _proof_events(
             if op.index not in told:
                 hosts = tuple(host for host in evidence.timeline.lanes if host in (op.process, op.server))
                 yield RunEvent(op.time, describe_op(op, evidence.timeline), "cited op", hosts, (op.index,))
-    if "waited_s" in finding.numbers:
+    if finding.gap and finding.since is not None:
         roles = _roles_before(all_events(evidence, evidence.timeline_of(finding)), finding.time)
         yield RunEvent(finding.time, f"the deadline passes. Last known roles: {roles or 'none'}", "missed deadline")
 

@@ -27,7 +27,7 @@ REPEATS_MIN = 3
 
 
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
-    """Yields the first and the last write that a cited final read lacks, and the clients' most common error."""
+    """Yields the first and the last write that a final read lacks, and the clients' most common error."""
     if finding.application:
         return
     proof = evidence.proof(finding)
@@ -36,11 +36,13 @@ def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]
     unacknowledged = [op for op in evidence.failed_requests if (op.f, op.value) == first]
     writes = unacknowledged + [op for op in proof if (op.f, op.type) == ("create", "ok")]
     reads = [op for op in proof if (op.f, op.type) == ("read-all", "ok")]
-    missing = [write for write in writes if reads and not _has(reads[-1], write)]
-    for write in (missing[:1] + missing[1:][-1:]) or unacknowledged:
+    final = _final_reads(evidence, reads)
+    missing = [write for write in writes if any(read.time > write.time and not _has(read, write) for read in final)]
+    acknowledged = [write for write in missing if write.type == "ok"]
+    for write in unacknowledged + acknowledged[:1] + acknowledged[1:][-1:]:
         text, ops = _write_clause(write, evidence.timeline), [write.index]
-        if missing:
-            text += f". {_whereabouts(evidence, write, reads[-1])}"
+        if write in missing:
+            text += f". {_whereabouts(write, final)}"
             ops += [read.index for read in reads]
         yield RunEvent(write.time, text, "write", (write.server,) if write.server else (), tuple(ops))
     failed = [op for op in evidence.failed_requests if op.f in BUILT_IN and op.server in (None, *finding.servers)]
@@ -52,12 +54,18 @@ def _has(read: Op, write: Op) -> bool:
     return any(first <= write.value <= last for first, last in read.value)
 
 
-def _whereabouts(evidence: RunEvidence, write: Op, read: Op) -> str:
-    """Says which final reads lack a write, and which have it. `read` is one that lacks it."""
+def _final_reads(evidence: RunEvidence, cited: Sequence[Op]) -> list[Op]:
+    """Returns each server's last read of all values after the faults, or [] if the proof has `cited` no such read."""
+    if not cited:
+        return []
     healed = max((phase.time for phase in evidence.timeline.phases if phase.phase == "everyone"), default=0)
-    answers = evidence.last_answers.values()
-    reads = {str(op.server): op for op in answers if op.f == "read-all" and op.time >= max(healed, write.time)}
-    reads[str(read.server)] = read
+    reads = [op for op in evidence.last_answers.values() if op.f == "read-all" and op.time >= healed]
+    return list({op.server: op for op in (*reads, cited[-1])}.values())
+
+
+def _whereabouts(write: Op, final: Sequence[Op]) -> str:
+    """Says which of the `final` reads lack a write, and which have it."""
+    reads = {str(op.server): op for op in final if op.time > write.time}
     holders = sorted(host for host, op in reads.items() if _has(op, write))
     text = f"It is missing from the final read on {join_names(sorted(reads.keys() - holders))}"
     return f"{text}, but {join_names(holders)} {'has' if len(holders) == 1 else 'have'} it" if holders else text

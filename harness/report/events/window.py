@@ -60,8 +60,10 @@ def window_of(evidence: RunEvidence, finding: ViolationRecord, about: Sequence[R
     else:
         began = min([finding.time, *times])
         harm = next((span for span in finding.spans if span[0] - SLACK_NS <= began <= span[1]), (began, finding.time))
-        times += [finding.time, *harm, *(op.time for op in proof)]
+        times += [finding.time, *harm, *(since for since, _ in finding.spans), *(op.time for op in proof)]
     onsets = [time for host in finding.servers if (time := _unsettled_since(timeline, host, harm[0])) is not None]
+    if finding.gap:
+        times.append(finding.gap.since)
     # The checker may name a fault that ended long ago, such as one that wiped a disk.
     times += [timeline.faults[one["fault"]].since for one in finding.faults if one["fault"] in timeline.faults]
     since = _start_of_faults(timeline, min([*times, *onsets]), evidence.is_shrunk)

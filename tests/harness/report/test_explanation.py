@@ -20,7 +20,7 @@ from onethrone.harness.report.formatting import in_quotes
 from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.timeline.timeline import InjectedFault
 from tests.checker.history_builder import HistoryBuilder, good, partition
-from tests.support.paths import RECORDED
+from tests.support.paths import RECORDED, TESTS
 from tests.support.simulations import simulate
 
 S = 10**9
@@ -200,6 +200,13 @@ def test_only_a_slow_shutdown_has_a_line_for_its_exit(exits_at: float, is_listed
     history.add("nemesis", "ok", "stop", stop | {"evidence": {"n1": {}}}, at=exits_at)
     text = str(between(history, 2, 6))
     assert ("n1 is asked to shut down" in text, "n1 goes down" in text) == (is_listed, is_listed)
+
+
+def test_a_missed_deadline_comes_with_the_checkers_sum() -> None:
+    path = TESTS / "histories/bad-majority-without-a-leader.jsonl"
+    gap = check(path).findings[0].gap
+    assert gap
+    assert gap.describe() in str(told(path))
 
 
 def test_a_passing_run_has_no_finding_to_explain(tmp_path: Path) -> None:
