@@ -24,9 +24,9 @@ def lost_and_stalled_s(builder: HistoryBuilder) -> tuple[float, float]:
     return round(found.lost.length_ns / 1e9, 2), round(found.stalls.length_ns / 1e9, 2)
 
 
-def on_two_cores(run_cores: float) -> HistoryBuilder:
+def on_two_cores(run_cores: float, deadline_s: float = 3.2) -> HistoryBuilder:
     """The run uses this many cores, and other programs use the rest."""
-    builder, run_ns = led(), round(run_cores * 1e10)
+    builder, run_ns = led(bounds={"convergence_s": deadline_s}), round(run_cores * 1e10)
     use = {"span_ns": 10**10, "cores": 2, "run_ns": run_ns, "outside_ns": 2 * 10**10 - run_ns}
     builder.add("controller", "info", "cpu-use", use, at=20)
     return builder
@@ -71,6 +71,13 @@ def test_only_runaways_get_no_credit_for_the_cpu_that_they_take_from_each_other(
     assert lost_and_stalled_s(builder) == (lost_s, 0)
     assert shortage(builder).reason.code == "spinning"
     assert "less busy" not in shortage(builder).reason.message
+
+
+@pytest.mark.parametrize(("deadline_s", "lost_s"), [(13, 1), (14, 4)])
+def test_a_runaway_spins_for_most_of_a_deadline(deadline_s: float, lost_s: float) -> None:
+    builder = on_two_cores(1.9, deadline_s)
+    builder.wait_for_cpu("n1 n2 n3", 10, 20, ran=0.6, waited=0.4)
+    assert lost_and_stalled_s(builder) == (lost_s, 0)
 
 
 def test_a_server_that_runaways_keep_waiting_keeps_its_credit() -> None:
