@@ -78,8 +78,9 @@ def _rules_for(gap_type: type, effect: GapEffect) -> list[GapRule[Any]]:
 
 def _matches(table: Table, gap: Gap, effect: GapEffect, is_uncertainty: bool) -> list[_Match]:
     """Returns either the allowances or the uncertainties that have this effect on a gap."""
+    gap_type: type = type(gap)
     matches = []
-    for rule in _rules_for(gap.__class__, effect):
+    for rule in _rules_for(gap_type, effect):
         if find := rule.uncertainty if is_uncertainty else rule.allowance:
             times = find(table, gap)
             matches.append(_Match(rule, times if effect == "extends" else times.within(*gap.span), is_uncertainty))

@@ -87,14 +87,14 @@ def test_only_a_verified_fault_makes_a_brief_leader_count(outcome: str, expected
     assert answer(builder.check(tmp_path)) == expected
 
 
-@pytest.mark.parametrize(("outcome", "expected"), [("ok", "passed"), ("info", "uncertain")])
-def test_only_a_verified_step_gives_more_time_to_step_down(outcome: str, expected: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("outcome", ["ok", "info"])
+def test_a_slow_confirmation_gives_no_more_time_to_step_down(outcome: str, tmp_path: Path) -> None:
     builder = leaderless(5)
     builder.fault("f1", "partition", partition("n2", "n1 n3"), 10, 16)
     builder.drop("partition", 10.02)
     value = {"fault": "f1", "step": "start", "effects": partition("n2", "n1 n3"), "evidence": {"n1": {"rules": 2}}}
     builder.add("nemesis", outcome, "partition", value, at=13)
-    assert answer(builder.check(tmp_path)) == expected
+    assert answer(builder.check(tmp_path)) == "uncertain"
 
 
 @pytest.mark.parametrize(

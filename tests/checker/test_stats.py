@@ -16,7 +16,7 @@ def test_the_figures_of_a_run_in_which_all_guarantees_held(tmp_path: Path) -> No
     """Windows: all until 2 s, n1 and n2 until 4 s, all until 5.1 s, n2 and n3 until 7.12 s, all until the end.
 
     Nobody leads from the start at 0.1 s to 0.55 s.
-    n1 and n2 have no leader from 2.02 s to 2.65 s, and n3 leads without a quorum from 2.02 s to 2.3 s.  All wait
+    n1 and n2 have no leader from 2.02 s to 2.65 s, and n3 may lead without a quorum from 2 s to 2.3 s.  All wait
     for n3 to follow from 4.02 s to 4.3 s, and for n1 from 7.12 s to 7.5 s.
     """
     assert figures(good(), tmp_path) == {
@@ -42,7 +42,8 @@ def test_the_figures_of_a_run_in_which_all_guarantees_held(tmp_path: Path) -> No
         "convergence": {
             "deadline_s": 3.2,
             "windows": 5,
-            "proving": 5,
+            "reached_deadline": 0,
+            "short_with_leader": 5,
             "failovers": 1,
             "short": 0,
             "longest_without_leader_s": 0.63,
@@ -51,10 +52,17 @@ def test_the_figures_of_a_run_in_which_all_guarantees_held(tmp_path: Path) -> No
             "longest_boot_s": 0.45,
             "account_s": {"led": 7.16, "waiting": 1.69, "faulted": 0.05, "explained": 0.0, "unobserved": 0.0},
         },
-        "stepping-down": {"deadline_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
+        "stepping-down": {"deadline_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.3},
         "availability": {"deadline_s": 5.2, "longest_gap_s": 2.01},
         "catch-up": {"deadline_s": 10.0, "longest_s": 0.0},
-        "gray-failures": {"deadline_s": 3.2, "windows": 0, "proving": 0, "short": 0, "longest_without_leader_s": 0.0},
+        "gray-failures": {
+            "deadline_s": 3.2,
+            "windows": 0,
+            "reached_deadline": 0,
+            "short_with_leader": 0,
+            "short": 0,
+            "longest_without_leader_s": 0.0,
+        },
     }
 
 
@@ -78,7 +86,8 @@ def test_a_window_without_a_leader_is_short_or_reported(tmp_path: Path) -> None:
     assert figures(builder, tmp_path)["convergence"] == {
         "deadline_s": 3.2,
         "windows": 2,
-        "proving": 1,
+        "reached_deadline": 1,
+        "short_with_leader": 0,
         "failovers": 0,
         "short": 1,
         "longest_without_leader_s": 5.98,
@@ -95,7 +104,7 @@ def test_each_time_that_a_leader_loses_its_quorum_counts(tmp_path: Path) -> None
     assert figures(builder, tmp_path)["stepping-down"] == {
         "deadline_s": 1.7,
         "leaders_without_quorum": 2,
-        "longest_s": 0.48,
+        "longest_s": 0.52,
     }
 
 
@@ -113,7 +122,8 @@ def test_each_time_that_the_ensemble_is_partly_connected_counts(tmp_path: Path) 
     assert figures(builder, tmp_path)["gray-failures"] == {
         "deadline_s": 3.2,
         "windows": 2,
-        "proving": 2,
+        "reached_deadline": 0,
+        "short_with_leader": 2,
         "short": 0,
         "longest_without_leader_s": 0.5,
     }

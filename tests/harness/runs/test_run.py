@@ -57,7 +57,7 @@ def test_a_minute_of_chaos_holds_a_dozen_verified_faults_of_four_fault_types_and
     verdict = check(minute)
     convergence = next(result for result in verdict.results if result.name == "convergence")
     assert verdict.valid is True
-    assert convergence.stats["proving"] >= 2
+    assert convergence.stats["windows"] - convergence.stats["short"] >= 2
 
 
 def test_a_minute_holds_faults_until_the_cluster_has_answered_and_records_their_times(minute: Path) -> None:
