@@ -35,10 +35,10 @@ def deadline_ns(run: RunOp) -> int:
 def healed(table: Table, view: View = "sure") -> Intervals:
     """Returns the times without a fault, from the first fault on. Full recovery counts even if no fault preceded it.
 
-    In the view "may", a fault that no host ever confirmed counts as healed.
+    In the view "may", a fault counts only while the hosts have confirmed it.
     """
     effects, recovering = table.when(*EFFECTS), table.phases.where(lambda phase: phase in ("everyone", "end"))
-    faults = effects.may if view == "sure" else effects.sure | (effects.may & table.when("unanswered").sure)
+    faults = effects.may if view == "sure" else effects.sure
     return Intervals(faults.gaps(min(effects.may.first_from(-FOREVER), recovering.first_from(-FOREVER)), FOREVER))
 
 

@@ -8,6 +8,7 @@ that tested too little is inconclusive, and never passes (`checker.insufficient_
 from __future__ import annotations
 
 import contextlib
+import copy
 import gc
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -436,6 +437,8 @@ def check_table(
         key=lambda reason: (reason.code not in ("own-error", "disturbed"), reason.guarantee != "no-crash"),
     )
     valid = combine(result.valid for result in checked)
+    if valid is True and not reasons:
+        reasons = _hidden_by_unverified_faults(table)
     is_otherwise_fine = valid is True and reasons in (
         [],
         [insufficient_testing.NOTHING_CHECKED],
@@ -515,6 +518,22 @@ def _fast_misses(table: Table, results: dict[str, Result]) -> list[ViolationReco
     liveness = [catalog.guarantees()[name] for name in results if catalog.is_liveness(name)]
     by_fast_deadlines, _ = check_guarantees(tabulate(table.record, table.run.at_fast_deadlines()), liveness)
     return shortened_timeouts.misses(by_fast_deadlines.values(), results.values())
+
+
+def _hidden_by_unverified_faults(table: Table) -> list[Reason]:
+    """Returns a reason if a run that seems to pass would fail without the faults that no host ever confirmed."""
+    unverified = {fault.name: fault.f for fault in table.faults if fault.effects and not fault.started}
+    if not unverified:
+        return []
+    record = copy.copy(table.record)
+    record.events = [op for op in record.events if op.process != "nemesis" or op.value.fault not in unverified]
+    results, _ = check_guarantees(tabulate(record, table.run), catalog.guarantees_of(table.run.election).values())
+    names = ", ".join(f"{fault_type} {name}" for name, fault_type in unverified.items())
+    why = f"a possible violation was not counted, because an unverified fault may have been active ({names})"
+    return [
+        Reason("uncertain", f"{why}. Observed: {one.message}", tuple(one.servers), one.guarantee, time=one.time)
+        for one in worst_first(list(results.values()))[:1]
+    ]
 
 
 def _reasons_of(results: list[Result]) -> list[Reason]:

@@ -114,6 +114,12 @@ def _changes(table: Table, faults: View) -> Intervals:
     return _steps(table, faults) | instants([*elections, *access(table, faults).times])
 
 
+@derived
+def _certain_changes(table: Table) -> Intervals:
+    """Returns the changes with only one restart for each fault step, so that a slow `ok` cannot halve a gap."""
+    return _changes(table, "sure") - table.when("unanswered").sure
+
+
 def _periods(table: Table, gap: FailoverGap, faults: View) -> Intervals:
     """Returns the uninterrupted periods since the last work report in which a failover was possible."""
     return failover_possible(table, faults).within(gap.last.earliest, gap.until) - _changes(table, faults)
@@ -170,8 +176,9 @@ RULES = (
         applies_to=FailoverGap,
         effect="splits",
         label="while the faults changed",
-        when="A fault that is not minor starts or ends, or the lock service gets a new leader or majority.",
-        allowance=lambda table, _: _changes(table, "sure"),
+        when="A fault that is not minor starts or ends, or the lock service gets a new leader or majority. "
+        "After a step's `invoke`, further restarts up to its `ok` are uncertainties.",
+        allowance=lambda table, _: _certain_changes(table),
         uncertainty=lambda table, _: _changes(table, "may"),
     ),
     GapRule(

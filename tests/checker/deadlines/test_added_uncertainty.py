@@ -7,7 +7,7 @@ import gzip
 import json
 import random
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,8 @@ from tests.support.paths import ROOT
 
 SECOND = 10**9
 OPS_MAX = 1500
+ONCE_PASSED = (40, 47, 63, 68, 80)
+"""Seeds on which this test has found false passes."""
 Ops = list[dict[str, Any]]
 
 
@@ -97,6 +99,8 @@ def outcomes(histories: Iterable[tuple[str, Ops]], folder: Path, salt: str = "")
         rng, worst = random.Random(name + salt), before.worst_first[0]
         servers = [host for host, entry in ops[0]["value"]["ensemble"].items() if entry.get("role") != "service"]
         for add in UNCERTAINTIES:
+            if (worst.guarantee, add) == ("lease-expiry", late_confirmation):
+                continue  # A known exception: the lease counts from the `ok`, since a correct holder may use all of it.
             since = rng.randint(max(2, (worst.since or worst.time) - SECOND), max(2, worst.time))
             until = min(rng.randint(since, max(since, worst.until or worst.time) + SECOND), ops[-1]["time"] - 1)
             host, changed = rng.choice([one for one in worst.servers if one in servers] or servers), copy.deepcopy(ops)
@@ -105,7 +109,7 @@ def outcomes(histories: Iterable[tuple[str, Ops]], folder: Path, salt: str = "")
                 yield f"{name}: {worst.code}, {add.__name__}{host, since, until}", verdict_of(changed, path).outcome
 
 
-def generated(seeds: range = range(25)) -> Iterator[tuple[str, Ops]]:
+def generated(seeds: Sequence[int] = (*range(15), *ONCE_PASSED)) -> Iterator[tuple[str, Ops]]:
     return ((f"{kind} {seed}", list(make(seed).ops)) for kind, make in GENERATORS.items() for seed in seeds)
 
 
