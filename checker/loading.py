@@ -5,7 +5,7 @@ To add a new kind of fact or uncertainty, add a function to `FACTS` or `UNCERTAI
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from onethrone.checker.facts import (
     candidates,
@@ -93,10 +93,14 @@ def _begin(ops: Iterator[Op]) -> HistoryRecord:
     return HistoryRecord(first, parse_value)
 
 
-def tabulate(record: HistoryRecord, run: RunOp) -> Table:
-    """Builds the table of facts from a record, with a child table for each group, using the deadlines in `run`."""
+def tabulate(record: HistoryRecord, run: RunOp, ignored_faults: Collection[str] = ()) -> Table:
+    """Builds the table of facts from a record, with a child table for each group, using the deadlines in `run`.
+
+    `ignored_faults` has the IDs of the faults to leave out.
+    """
     events = _by_group(ordered(record.events), run)
-    root = Table(record, run, events[None], find_faults(events[None], run))
+    faults = [fault for fault in find_faults(events[None], run) if fault.name not in ignored_faults]
+    root = Table(record, run, events[None], faults)
     for name in run.groups or ():
         group = root.groups[name] = Table(record, run.for_group(name), events[name], root.faults)
         group.root, group.group = root, name

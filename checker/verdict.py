@@ -8,7 +8,6 @@ that tested too little is inconclusive, and never passes (`checker.insufficient_
 from __future__ import annotations
 
 import contextlib
-import copy
 import gc
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -525,9 +524,8 @@ def _hidden_by_unverified_faults(table: Table) -> list[Reason]:
     unverified = {fault.name: fault.f for fault in table.faults if fault.effects and not fault.started}
     if not unverified:
         return []
-    record = copy.copy(table.record)
-    record.events = [op for op in record.events if op.process != "nemesis" or op.value.fault not in unverified]
-    results, _ = check_guarantees(tabulate(record, table.run), catalog.guarantees_of(table.run.election).values())
+    without = tabulate(table.record, table.run, ignored_faults=unverified)
+    results, _ = check_guarantees(without, catalog.guarantees_of(table.run.election).values())
     names = ", ".join(f"{fault_type} {name}" for name, fault_type in unverified.items())
     why = f"a possible violation was not counted, because an unverified fault may have been active ({names})"
     return [

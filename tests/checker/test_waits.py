@@ -1,4 +1,4 @@
-"""The time breakdown: each allowance has a case that it explains, and one that it must not.
+"""The table of rules: each allowance has a case that it explains, and one that it must not.
 
 The deadline of `convergence` is 3.2 s here, that of `stepping-down` 1.7 s, and the detection time 0.2 s.
 """
@@ -63,12 +63,12 @@ def test_hiccups_of_one_host_do_not_cover_the_outage_of_a_real_run() -> None:
     [
         (3.2, [], "passed"),
         (3.3, [], "no-leader"),
-        (3.3, [(4, 0.15)], "starved"),  # it might have met the deadline on an idle machine
-        (3.4, [(4, 0.15)], "starved"),  # the second until `recovered` counts neither for nor against the cluster
-        (4.4, [(4, 0.15)], "no-leader"),
+        (3.3, [(4, 0.14)], "starved"),  # it might have met the deadline on an idle machine
+        (3.4, [(4, 0.14)], "starved"),  # the second until `recovered` counts neither for nor against the cluster
+        (4.4, [(4, 0.14)], "no-leader"),
         (60, [(at, 0.11) for at in range(4, 62, 4)], "no-leader"),
-        (7, [(6, 0.2)], "starved"),  # a stall starts the best-case clock again
-        (7, [(6, 0.19)], "no-leader"),
+        (7, [(6, 0.15)], "starved"),  # a stall restarts the timer
+        (7, [(6, 0.14)], "no-leader"),
         (8, [(6, 0.2)], "no-leader"),  # and what follows it is checked
         (7, [(5, 3.3)], "starved"),  # it is longer than a deadline
         (30, [(at, 0.2) for at in range(5, 33, 3)], "starved"),
@@ -86,16 +86,13 @@ def test_an_allowance_is_worth_its_time(
 @pytest.mark.parametrize(
     ("length_s", "periods", "expected"),
     [
-        (6.9, [(4, 9)], "starved"),  # in the middle, it would leave two waits of 3.2 s
-        (7.0, [(4, 9)], "no-leader"),
-        (10.6, [(4, 8), (9, 13)], "starved"),
-        (10.7, [(4, 8), (9, 13)], "no-leader"),
-        (6, [(5.5, 6.5)], "passed"),  # wherever it lies
-        (6, [(5.5, 8)], "starved"),
-        (6, [(4, 6.5)], "starved"),
+        (9.2, [(4, 9)], "starved"),
+        (9.3, [(4, 9)], "no-leader"),
+        (6, [(5.5, 6.5)], "starved"),
+        (3.2, [(5.5, 6.5)], "passed"),
     ],
 )
-def test_a_stall_at_an_unknown_point_decides_only_what_every_point_would(
+def test_a_suspension_is_an_uncertainty_for_its_whole_period(
     length_s: float, periods: list[tuple[float, float]], expected: str, tmp_path: Path
 ) -> None:
     builder = outage(length_s)
@@ -103,17 +100,6 @@ def test_a_stall_at_an_unknown_point_decides_only_what_every_point_would(
         builder.add("n1", "info", "starved", {"late_ns": 500_000_000, "stood_still": True}, at=since)
         builder.add("n1", "info", "recovered", {"stood_still": True}, at=until)
     assert answer(checked(builder, tmp_path)) == expected
-
-
-@pytest.mark.parametrize(("since", "until", "expected"), [(3, 200, "starved"), (3, 99.5, "starved"), (3, 98, "passed")])
-def test_a_host_that_is_starved_throughout_full_recovery_shows_none(
-    since: float, until: float, expected: str, tmp_path: Path
-) -> None:
-    builder = led()
-    builder.add("n2", "info", "starved", {"late_ns": 110_000_000}, at=since)
-    if until < 100:
-        builder.add("n2", "info", "recovered", {}, at=until)
-    assert answer(checked(builder, tmp_path, epoch=1)) == expected
 
 
 def test_a_host_outside_the_majority_explains_nothing(tmp_path: Path) -> None:
@@ -177,7 +163,7 @@ def test_a_verified_fault_explains_an_outage_and_the_summary_still_gives_its_len
     builder = outage(60)
     builder.fault("f1", "partition", partition("n1", "n2", "n3"), begin=BEGIN_S, end=61)
     verdict = checked(builder, tmp_path)
-    assert (verdict.valid, verdict.longest.leaderless_s, verdict.longest.wait_s) == (True, 60.0, 1.98)
+    assert (verdict.valid, verdict.longest.leaderless_s, verdict.longest.wait_s) == (True, 60.0, 2.0)
     assert verdict.account_s["faulted"] == pytest.approx(58, abs=0.1)
     assert sum(verdict.account_s.values()) == pytest.approx(99.9)  # from the first start
 
@@ -253,18 +239,15 @@ def test_a_kill_that_nobody_verified_explains_nothing(outcome: str, tmp_path: Pa
     assert answer(checked(builder, tmp_path)) == "crashed"
 
 
-@pytest.mark.parametrize(("elected_at", "expected"), [(4, "passed"), (20, "starved")])
-def test_a_stalled_leader_that_the_others_replace_costs_no_verdict(
-    elected_at: float, expected: str, tmp_path: Path
-) -> None:
+def test_a_stalled_member_that_does_not_follow_is_inconclusive(tmp_path: Path) -> None:
     builder = led()
     builder.elect("n2", epoch=2, at=2)
     starve(builder, "n2", BEGIN_S, 20)
     for host in ("n1", "n3"):
         builder.state(host, at=3.3)
-    builder.elect("n3", epoch=3, at=elected_at, voters="n1 n3")
+    builder.elect("n3", epoch=3, at=4, voters="n1 n3")
     builder.follow("n2", "n3", 3, at=24.2)
-    assert answer(checked(builder, tmp_path, epoch=3)) == expected
+    assert answer(checked(builder, tmp_path, epoch=3)) == "starved"
 
 
 def test_the_account_goes_on_until_we_stop_a_server(tmp_path: Path) -> None:
@@ -568,16 +551,13 @@ def test_leaders_that_fall_at_once_only_stop_the_clock(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("proof", ["time", "write", "fault", "stall"])
+@pytest.mark.parametrize("proof", ["time", "write", "fault"])
 def test_what_makes_a_leadership_end_the_wait(proof: str, tmp_path: Path) -> None:
     builder = falling_leaders(0.21 if proof == "time" else 0.1, leaders=2)
     if proof == "write":
         builder.create(2, at=5.05)
     elif proof == "fault":
         builder.fault("ask", "step-down", [], begin=5.05, end=5.08)
-    elif proof == "stall":
-        builder.add("n3", "info", "starved", {"late_ns": 300_000_000, "stood_still": True}, at=5.05)
-        builder.add("n3", "info", "recovered", {"stood_still": True}, at=5.4)
     assert checked(builder, tmp_path, epoch=3).valid is True
 
 
