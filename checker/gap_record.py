@@ -12,6 +12,8 @@ from typing import Literal, get_args
 
 import msgspec
 
+from onethrone.checker.plural import join_with_and
+
 GapOutcome = Literal["met", "uncertain", "missed"]
 """Whether a gap fits its deadline after allowances, fits it only thanks to an uncertainty, or does not fit it."""
 
@@ -55,16 +57,25 @@ class GapRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.deadline_ns + sum(term.length_ns for term in self.extensions)
 
     @property
-    def badness(self) -> tuple[int, float]:
-        """A key that is greater for the worse of two gaps: the outcome, and then the share of the deadline used."""
-        return get_args(GapOutcome).index(self.outcome), self.counted_ns / max(1, self.extended_deadline_ns)
+    def badness(self) -> tuple[int, float, int]:
+        """A key that is greater for the worse of two gaps: the outcome, the share of the deadline used, the length.
+
+        A gap that used less than half of its deadline was no close call, so only its length matters.
+        """
+        share = self.counted_ns / max(1, self.extended_deadline_ns)
+        return get_args(GapOutcome).index(self.outcome), max(share, 1 / 2), self.until - self.since
 
     def describe(self) -> str:
-        """Returns the sum in two or three sentences. The rounded numbers add up."""
+        """Returns the sum in a few sentences: allowances, uncertainties, deadline. The rounded numbers add up."""
         digits = self._digits()
-        first, *minus, last = _steps(self.until - self.since, self.deductions, -1, digits)
+        allowed = [term for term in self.deductions if not term.is_uncertainty]
+        uncertain = [term for term in self.deductions if term.is_uncertainty]
+        first, *minus, last = _steps(self.until - self.since, allowed, -1, digits)
         text = ", minus ".join([f"{first} {self.label}", *minus])
         text += f", leaves {last}." if minus else "."
+        _, *minus, last = _steps(self.counted_ns + sum(term.length_ns for term in uncertain), uncertain, -1, digits)
+        if minus:
+            text += f" Subtracting {join_with_and(minus)} leaves {last}."
         first, *plus, last = _steps(self.deadline_ns, self.extensions, 1, digits)
         text += ", plus ".join([f" The deadline is {first}", *plus])
         text += f", which makes {last}." if plus else "."

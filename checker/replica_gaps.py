@@ -9,7 +9,7 @@ from onethrone.checker.deadlines.leaders import head_starts
 from onethrone.checker.deadlines.majority import where
 from onethrone.checker.deadlines.unclear_times import unconfirmed
 from onethrone.checker.deadlines.writes import WriteGap
-from onethrone.checker.facts.intervals import NEVER, Intervals, union
+from onethrone.checker.facts.intervals import Intervals, union
 from onethrone.checker.facts.table import Table
 
 
@@ -25,11 +25,6 @@ def _cannot_rewind(table: Table, gap: RewindGap) -> Intervals:
     faults = Intervals((fault.since, fault.until) for fault in table.faults if not fault.value.is_load)
     without_primary = gap.outside(table.when("leads", of=gap.hosts - {gap.old_primary}).sure)
     return faults | without_primary | table.when("leads", "stopped", of=gap.old_primary).may
-
-
-def _time_to_boot(table: Table, gap: RewindGap) -> Intervals:
-    is_booting = table.when("booting", of=gap.old_primary).may.touches(*gap.span)
-    return gap.extra(table.run.boot_deadline_ns - gap.deadline_ns) if is_booting else NEVER
 
 
 def _lacks_replicas(table: Table, gap: WriteGap) -> Intervals:
@@ -58,13 +53,5 @@ RULES = (
         when="A fault is active, there is no other primary, or the old primary is stopped or still reports that role.",
         allowance=lambda table, gap: _cannot_rewind(table, gap) - unconfirmed(table),
         uncertainty=_cannot_rewind,
-    ),
-    GapRule(
-        name="rewind-boot",
-        applies_to=RewindGap,
-        effect="extends",
-        label="for its boot",
-        when="The old primary boots. The deadline is then at least `boot_s`.",
-        allowance=_time_to_boot,
     ),
 )

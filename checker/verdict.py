@@ -184,7 +184,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def worst_gap_text(self) -> str:
-        """The sum for the gap that came closest to its deadline, or missed it by the most, or "" if there is none.
+        """The sum for the worst gap (`GapRecord.badness`), or "" if there is none.
 
         Also "" if the gap belongs to the worst finding, whose explanation has the sum, or if the run failed for
         another reason and met every deadline.

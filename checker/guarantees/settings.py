@@ -501,7 +501,8 @@ def _report_if_overdue(table: Table, findings: SettingFindings, host: str, repla
     if table.when("data", of=host).may:
         return
     label = f"in which {host} did not rejoin"
-    gap = RewindGap(_members(table), replaced_at, FOREVER, table.run.convergence_ns, host, label=label)
+    deadline_ns = max(table.run.convergence_ns, table.run.boot_deadline_ns)  # a rewind restarts the server
+    gap = RewindGap(_members(table), replaced_at, FOREVER, deadline_ns, host, label=label)
     for wait, uncertainty in list(compare(table, [gap]).overdue.items())[:1]:
         findings.add(
             NOT_REWOUND,

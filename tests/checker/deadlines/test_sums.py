@@ -37,8 +37,8 @@ def outage(elected_at: float) -> HistoryBuilder:
     [
         (9, False, "passed", "leaves 3.0 s"),
         (10, False, "failed", "leaves 4.0 s"),
-        (10, True, "inconclusive", "minus an uncertain 1.0 s waiting for a CPU, leaves 3.0 s"),
-        (11, True, "failed", "minus an uncertain 1.0 s waiting for a CPU, leaves 4.0 s"),
+        (10, True, "inconclusive", "leaves 4.0 s. Subtracting an uncertain 1.0 s waiting for a CPU leaves 3.0 s"),
+        (11, True, "failed", "leaves 5.0 s. Subtracting an uncertain 1.0 s waiting for a CPU leaves 4.0 s"),
     ],
 )
 def test_every_verdict_shows_its_sum(elected_at: int, is_busy: bool, outcome: str, rest: str, tmp_path: Path) -> None:
