@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
-from tests.checker.comparison import compare
+from tests.checker.comparison import compare_file
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
@@ -50,7 +50,7 @@ def test_the_verdict_when(times: Iterable[int], options: dict[str, Any], outcome
     refuse(builder, "n3", times)
     assert builder.finish().check(tmp_path).outcome == outcome
     if outcome != "inconclusive":
-        assert compare(builder, tmp_path / "compared.jsonl")[1] == []
+        assert compare_file(builder.write(tmp_path / "compared.jsonl"))[1] == []
 
 
 def test_an_uncertainty_does_not_hide_that_the_refusals_stopped(tmp_path: Path) -> None:
@@ -72,7 +72,8 @@ def test_one_warning_names_the_setting_the_line_and_the_whole_outage(is_due: boo
     refuse(builder, "n2", THROUGHOUT, replicas=["n3"])
     verdict = builder.finish().check(tmp_path)
     (warning,) = verdict.findings
-    assert (verdict.outcome, warning.numbers["duration_s"]) == ("warnings", pytest.approx(20.5, abs=0.6))
+    assert verdict.outcome == "warnings"
+    assert 19.9 < warning.numbers["duration_s"] < 21.1
     assert "because max_lag" in verdict.headline
     assert "n2 logged 'too far behind'" in warning.message
 
