@@ -47,7 +47,7 @@ def new_finding(
     values = list_values([write.value for write in lost])
     finding.message = f"{place} is missing {' and '.join(counts)}: {values}. {_describe_times(acknowledged or lost)}"
     finding.causes = sorted({write.cause for write in lost})
-    if finding.causes == [ledger.CLUSTER]:
+    if finding.causes == [ledger.CLUSTER] and all(write.fate == "lost" for write in lost):
         finding.message += ", and then lost by the cluster"
     return finding
 

@@ -19,7 +19,7 @@ from collections import Counter
 from operator import attrgetter
 from typing import Final
 
-from onethrone.checker.facts import cpu, lost_leaders, undone_failovers, writes
+from onethrone.checker.facts import cpu, lost_leaders, replicas, undone_failovers, writes
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.lost_leaders import LostLeader, Unprovoked
 from onethrone.checker.facts.table import Table, derived
@@ -225,6 +225,9 @@ UNPROVOKED_FAILOVER = ViolationType(
 # This ranks above `lost-write`, because going back discards the writes that only the new primary had.
 FAILOVER_UNDONE = ViolationType(
     code="failover-undone",
+    requires=Requirement(
+        lambda table, _: table.run.replication and replicas.takeovers(table), "no replica was promoted"
+    ),
     severity="critical",
     title="a completed failover was undone without a new fault",
     impact=_undone_failovers,

@@ -315,6 +315,16 @@ def kept_all_writes(verdict: Verdict) -> bool:
     )
 
 
+def _untested_writes(verdict: Verdict) -> Iterator[str]:
+    """Yields a phrase for each writer whose writes the run neither verified nor has a finding about."""
+    if not verdict.writes and any(result.name == "durability" and result.stats for result in verdict.results):
+        yield "lost writes (no write was acknowledged)"
+    with_findings = [verdict.writes_of(finding) for finding in (*verdict.findings, *verdict.fault_impact)]
+    for counts in verdict.writes:
+        if not counts.is_verified and counts not in with_findings:
+            yield f"lost {counts.noun}s of {counts.writer} (no final read verified them)"
+
+
 def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
     """Yields one phrase that names the scenarios for clients that missed their target or did not run, if any."""
     reaches = {one.name: verdict.scenarios[one.name] for one in CLIENT_BASIC if one.name in verdict.scenarios}
@@ -357,8 +367,7 @@ def _untested(verdict: Verdict) -> Iterator[str]:
     for name, text in _MAIN_GUARANTEES.items():
         if name in unchecked and name not in seen:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"
-    unverified = (counts for counts in verdict.writes if not counts.is_verified)
-    yield from (f"lost {counts.noun}s of {counts.writer} (no final read verified them)" for counts in unverified)
+    yield from _untested_writes(verdict)
     yield from _untested_pod_scenarios(scenarios)
     if verdict.kept_unsynced:
         yield f"loss of unsynced data in {next(iter(verdict.kept_unsynced))}"

@@ -36,8 +36,16 @@ def with_primary() -> HistoryBuilder:
     ("history", "tested", "untested"),
     [
         (without_clients, "all crash no-leader", "lost-write lost-write:cluster duplicate-write writes-rejected"),
-        (good, "lost-write two-leaders", "lost-write:application two-primaries probe-kill overlap gray-outage"),
-        (with_primary, "lost-write two-primaries ineligible-promoted", "two-leaders not-rewound slow-reconnect"),
+        (
+            good,
+            "lost-write two-leaders",
+            "lost-write:application two-primaries probe-kill failover-undone overlap gray-outage",
+        ),
+        (
+            with_primary,
+            "lost-write two-primaries failover-undone ineligible-promoted",
+            "two-leaders not-rewound slow-reconnect",
+        ),
     ],
 )
 def test_a_run_passes_only_with_the_codes_that_it_tested(

@@ -10,6 +10,7 @@ from collections import Counter
 
 import pytest
 
+from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.cli import options
@@ -210,6 +211,13 @@ def test_of_many_failing_seeds_the_lowest_that_violated_a_guarantee_are_named() 
     named = sorted(result.seed for result in tally.failing)
     assert named == list(range(0, 200, 2))
     assert tally.counts == {False: 220, "unknown": 220}
+
+
+@pytest.mark.slow
+def test_a_sweep_is_inconclusive_if_no_run_tested_what_fail_on_names() -> None:
+    settings = SPEC.settings.with_policy(WarningPolicy(fail_on=("crash", "probe-kill")))
+    tally = Sweep(SPEC._replace(settings=settings), range(1), jobs=1).run()
+    assert (tally.valid, tally.problems) == ("unknown", ["no run tested probe-kill, which --fail-on names"])
 
 
 @pytest.mark.slow
