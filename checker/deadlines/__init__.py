@@ -6,7 +6,7 @@
 
 Example: all servers are killed for 3 s, and elect a leader 7.1 s after their restart. The deadline is 6 s.
 
-    gap                         |------------------- 10.1 s -------------------|
+    the raw gap                 |------------------- 10.1 s -------------------|
     no-majority, an allowance   |---- 3 s ----|
     what is left                              |------------ 7.1 s -------------|    missed
     cpu-wait, an uncertainty                        |-- 2 s --|                     inconclusive, if this applies too

@@ -39,7 +39,7 @@ FIRST_ATTEMPT_NS: Final = 30_000_000_000
 """Time allowed for one attempt at a failover that the settings seem to rule out, in case we misread a setting."""
 
 
-class LeaderGap(MajorityGap, ReportedGap, RejoinGap):
+class ElectionGap(MajorityGap, ReportedGap, RejoinGap):
     """A period without lasting agreement on a leader."""
 
     title = "`convergence` and `gray-failures`"
@@ -67,11 +67,11 @@ def compared(table: Table) -> GapComparison:
     return compare(table, [*_gaps(table, "sure"), *_gaps(table, "may")])
 
 
-def _gaps(table: Table, faults: View) -> Iterator[LeaderGap]:
+def _gaps(table: Table, faults: View) -> Iterator[ElectionGap]:
     run, met = table.run, converged(table, faults, "sure") & lasting(table, faults, "sure")
     label, maybe_met = f"without agreement on a {run.words.leader}", lasting(table, "sure", "may")
     for span in met.gaps(table.started_at, table.stopping_at):
-        yield LeaderGap(NOBODY, *span, run.convergence_ns, label=label, maybe_met=maybe_met, faults=faults)
+        yield ElectionGap(NOBODY, *span, run.convergence_ns, label=label, maybe_met=maybe_met, faults=faults)
 
 
 @derived
@@ -168,7 +168,7 @@ def _interventions(table: Table, view: View) -> Intervals:
 RULES = (
     GapRule(
         name="brief-leader",
-        applies_to=LeaderGap,
+        applies_to=ElectionGap,
         effect="subtracts",
         label="with a leader that did not last",
         when="The servers agree on a leader for less than the detection time, no write is acknowledged within a "
@@ -178,7 +178,7 @@ RULES = (
     ),
     GapRule(
         name="restarted-member",
-        applies_to=LeaderGap,
+        applies_to=ElectionGap,
         effect="splits",
         label="while only a restarted member was missing",
         when="A leader has a quorum, and each member that does not follow it is still in its "
