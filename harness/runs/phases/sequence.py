@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from onethrone.harness import HarnessError
+from onethrone.harness.hosts.provision import registry
 from onethrone.harness.runs.cpu_use import recording_cpu_use
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
@@ -42,7 +43,7 @@ def run_phases(
     why_incomplete: str | None = "it was interrupted"
     try:
         context.recorder.on_phase = context.deployment.on_phase
-        if context.plan.hosts.make.partition(":")[0] == "lab":
+        if context.plan.hosts.make and registry.is_lab(registry.parse(context.plan.hosts.make)):
             resources.enter_context(recording_cpu_use(context.recorder))
         start_cluster(context, releases)
         workload = create_built_in_workload(context)
