@@ -82,7 +82,7 @@ def violations(verdict: dict[str, Any]) -> set[tuple[int, tuple[int, ...]]]:
     found = set()
     for name, result in verdict["results"].items():
         for violation in result["violations"] if name not in ("votes", "stored") else ():
-            if name == "durability":  # 0.1 had a violation for each final read, and now they share one
+            if name in ("best-history", "leader-history", "durability"):  # final reads now share a violation
                 found |= {(0, (op,)) for op in violation["ops"][0 if "code" in violation else -1 :]}
                 continue
             ops = () if name in ("convergence", "stepping-down") else violation["ops"][-1:]
