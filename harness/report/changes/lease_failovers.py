@@ -185,18 +185,6 @@ class Disruptions:
         effects = ((self._effect(impact, host), impact) for impact in impacts)
         return [Disruption(host, effect, i.fault, i.fault.took_effect, i.until) for effect, i in effects if effect]
 
-    def on_store(self, since: int, until: int) -> list[InjectedFault]:
-        """Returns the faults in this period that took down a lock server or hit its disk.
-
-        These faults may have caused the lock service to lose data.
-        """
-        impacts = self._faults.during(since, until)
-        return [
-            impact.fault
-            for impact in impacts
-            if not {*impact.down, *impact.fault.affected("disk")}.isdisjoint(self._stores)
-        ]
-
     def is_long(self, disruption: Disruption, time: int) -> bool:
         """Returns True if, by `time`, the disruption had blocked renewals long enough to cost a lease."""
         return disruption.is_hard and min(disruption.until, time) - disruption.since >= RENEWAL_SHARE * self.lease_ns

@@ -61,7 +61,7 @@ def run_data(
         return violation_data(finding, timeline.words, row) | {"g": group}
 
     numbered = [finding_data(row.violation, row) for row in violations]
-    blamed = {line.fault for line in opening.lines}
+    blamed = set(opening.faults)
     notes = [{"t": note.time // US, "text": truncate(visible(note.text), NOTE_MAX)} for note in timeline.notes]
     notes = sorted([*notes, *pod_notes(timeline)], key=itemgetter("t"))
     return {

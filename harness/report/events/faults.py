@@ -28,8 +28,12 @@ PROMPT_NS = 10**9
 def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
     """Yields an event for each fault that may have taken effect, and for each note."""
     for fault in timeline.faults.values():
-        if fault.happened:
+        if fault.happened or fault.started is not None:
             yield _event(fault, timeline)
+        elif fault.requested is not None:  # It may have failed on only some of its hosts.
+            text = f"the {fault_name(fault)} is attempted, but its injection fails"
+            hosts, until = tuple(fault.targets), timeline.until(fault)
+            yield RunEvent(fault.since, text, "failed fault", hosts, (fault.op,), fault=fault.id, until=until)
     for note in timeline.notes:
         yield RunEvent(note.time, f"note from the test: {in_quotes(note.text)}", "note", ops=(note.op,), is_major=True)
 

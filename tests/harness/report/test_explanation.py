@@ -141,6 +141,14 @@ def test_each_real_finding_lists_the_faults_that_the_checker_saw(path: Path) -> 
         assert "None" not in str(explanation)
 
 
+def test_a_fault_whose_injection_failed_is_listed_as_an_attempt() -> None:
+    history = led()
+    kill = {"fault": "f1", "step": "start", "hosts": ["n1", "n2"]}
+    history.add("nemesis", "invoke", "kill", kill, at=2)
+    history.add("nemesis", "fail", "kill", kill, at=2.1)
+    assert "The kill of n1 and n2 is attempted" in str(between(history, 1, 3))
+
+
 # ---- the window ------------------------------------------------------------------------------------------------------
 
 
