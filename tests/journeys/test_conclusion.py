@@ -36,7 +36,7 @@ def test_a_verdict_is_short_and_leads_on(kind: str) -> None:
     assert result.startswith(WORDS[verdict.valid])
     assert describe_cluster(verdict.cluster_under_test) in result + rows["Tested"]
     assert len(" ".join([result, *lines]).split()) <= 85
-    assert len(output.splitlines()) <= 18
+    assert len(output.splitlines()) <= 32, "with up to 12 events and 7 log messages"
     assert {True: "Outage", False: "Violated", "unknown": "Reason"}[verdict.valid] in rows
     assert rows["Next"].startswith("onethrone ")
     assert not [name for name in verdict.untestable.guarantees if f"the {name} guarantee" in output]

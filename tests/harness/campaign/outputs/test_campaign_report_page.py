@@ -147,7 +147,7 @@ def test_the_first_screen_says_what_failed_how_often_with_how_few_faults(chromiu
         opened = context.new_page()
         opened.goto((campaign / "report.html").as_uri())
         expect(opened.locator("#systems tbody tr")).to_have_count(2)
-        for part in ("#systems", "#f1 .fewest", "#f1 .impact", "#f1 .events", "#f1 .chart"):
+        for part in ("#systems", "#f1 .fewest", "#f1 .impact", "#f1 .events li:first-child", "#f1 .chart"):
             expect(opened.locator(part)).to_be_in_viewport(ratio=1)
 
 

@@ -58,7 +58,7 @@ def test_it_has_the_impact_the_explanation_the_next_command_and_all_lanes_at_tha
     assert view(page) == (0, 60e6)
     page.locator("#explanation a.time").last.click()
     assert view(page) == opened
-    assert page.evaluate("() => window.scrollY") == 0
+    expect(page.locator("#explanation")).to_be_in_viewport(ratio=1)
 
 
 def test_an_inconclusive_run_says_why_and_what_to_do_and_a_passing_one_lists_only_checked_guarantees(

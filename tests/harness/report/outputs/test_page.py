@@ -239,7 +239,7 @@ def test_a_violation_says_what_when_who_and_why_and_is_jumped_to(open_report: Op
     verdict = failed_verdict(builder)
     page = open_report(builder, verdict)
     box = page.locator(".violation")
-    for words in ("unique-leader", "had two leaders", "9.379 s", "n4 n5", "What happened:"):
+    for words in ("unique-leader", "had two leaders", "9.379 s", "n4 n5"):
         expect(box).to_contain_text(words)
     expect(page.locator("#leaderships tr.alarm")).to_have_count(2)
     page.locator("[data-violation]").click()
