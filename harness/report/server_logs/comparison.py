@@ -2,7 +2,7 @@
 
     comparison = LogComparer(logs, timeline).compare((413 * 10**9, 516 * 10**9))
 
-    comparison.unusual    n1 and n3, 82 times: "My wal position exceeds maximum replication lag"
+    comparison.unusual    n1 and n3, 84 times: "My wal position exceeds maximum replication lag"
     comparison.missing    n1 and n3, unlike in 4 of 4 failovers: "promoted self to leader by acquiring session lock"
 
 Lines with the same template (`templates`) are one *message*. The rules need no knowledge of the system:
@@ -73,6 +73,8 @@ class MissingMessage(NamedTuple):
     """The number of failovers that have it."""
     failovers: int
     """The number of failovers that were compared."""
+    span: Span
+    """The period in which it is missing."""
 
 
 class LogComparison(NamedTuple):
@@ -90,19 +92,21 @@ class LogComparer:
     def __init__(self, logs: ServerLogs, timeline: Timeline) -> None:
         self._logs, self._timeline = logs, timeline
 
-    def compare(self, span: Span, similar: Iterable[Span] = ()) -> LogComparison:
+    def compare(self, span: Span, similar: Sequence[Span] = (), harm: Span | None = None) -> LogComparison:
         """Compares the logs of a failure with the rest of the run, and with the passing runs of its campaign.
 
         Args:
             span: The period of the failure, in nanoseconds since the run began.
             similar: The periods of other failures of the same kind, which are no examples of what is usual.
+            harm: The failure itself, if `span` also has a margin. A failover in that margin may well have worked, so
+                missing messages are only sought here.
         """
         run = self._timeline.run
         if run is None or run.imported is not None:
             return LogComparison()
-        failures = Intervals([span, *similar])
-        unusual = list(islice(self._unusual(span, failures), UNUSUAL_MAX))
-        missing = list(islice(self._missing(span, failures), MISSING_MAX))
+        unusual = list(islice(self._unusual(span, Intervals([span, *similar])), UNUSUAL_MAX))
+        harm = harm or span
+        missing = list(islice(self._missing(harm, Intervals([harm, *similar])), MISSING_MAX))
         return LogComparison(unusual, missing, _printable(self._index.incomplete))
 
     @cached_property
@@ -156,7 +160,8 @@ class LogComparer:
         for steps in sorted(absent.values(), key=_usual_delay_ns):
             if len(steps) >= USUAL_SHARE * len(worked) and (hosts := self._silent_hosts(period, steps)):
                 example = visible(masking.masked(steps[0].message))
-                yield MissingMessage(example, hosts, _usual_delay_ns(steps), len(steps), len(worked))
+                silence = (period.since, period.until)
+                yield MissingMessage(example, hosts, _usual_delay_ns(steps), len(steps), len(worked), silence)
 
     def _comparable_failovers(self, period: FailoverPeriod, failures: Intervals) -> list[LoggedFailover]:
         """Returns the failovers that worked: those after the same type of fault if there are several, or else all."""

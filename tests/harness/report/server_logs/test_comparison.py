@@ -65,12 +65,12 @@ def run(tmp_path: Path) -> LoggedRun:
     return LoggedRun(tmp_path)
 
 
-def compare(folder: Path, span: Span = OUTAGE, similar: Sequence[Span] = ()) -> LogComparison:
+def compare(folder: Path, span: Span = OUTAGE, similar: Sequence[Span] = (), harm: Span | None = None) -> LogComparison:
     server_logs, timeline = logs.ServerLogs(), Timeline.of(read(folder))
     for op in read(folder):
         server_logs.feed(op)
     server_logs.read(folder, timeline)
-    return LogComparer(server_logs, timeline).compare(span, similar)
+    return LogComparer(server_logs, timeline).compare(span, similar, harm)
 
 
 def unusual(comparison: LogComparison) -> list[str]:
@@ -149,6 +149,11 @@ def test_missing_messages_are_those_that_the_failovers_share_in_their_order(run:
 def test_a_message_between_the_fault_and_the_failure_is_not_missing(run: LoggedRun) -> None:
     run.log("n1", "the leader n3 is down", 51)
     assert missing(compare(run.write(), (60 * S, 70 * S))) == STEPS[1:]
+
+
+def test_a_failover_that_worked_just_before_the_failure_hides_nothing(run: LoggedRun) -> None:
+    comparison = compare(run.write(), (19 * S, 70 * S), harm=OUTAGE)
+    assert [(one.example, one.failovers, one.span) for one in comparison.missing] == [(s, 2, OUTAGE) for s in STEPS]
 
 
 def test_a_message_is_not_missing_before_it_is_due_or_while_the_leader_is_fine(run: LoggedRun) -> None:
