@@ -1,7 +1,7 @@
 """Says how the logs of a finding differ from the usual logs (`harness.report.server_logs.comparison`).
 
     Logged only here by n1 and n3, 82 lines like this from 415.2 s: "My wal position exceeds ..."
-    Not logged by n1 and n3 here, unlike in 4 of 4 failovers that worked: "promoted self to leader"
+    Not logged by n1 and n3 from 413.372 s to 516.426 s, unlike in 4 of 4 failovers that worked: "server promoting"
 
 A quote is one example of a message, whose other lines may have other names and numbers.
 """
@@ -44,7 +44,7 @@ def log_differences(
         return
     others = [other for other in evidence.findings if other.code == finding.code and other is not finding]
     similar = [_period(window_of(evidence, other, ()), evidence.timeline) for other in others]
-    comparison = evidence.log_comparer.compare(_period(window, evidence.timeline), similar)
+    comparison = evidence.log_comparer.compare(_period(window, evidence.timeline), similar, window.harm)
     for unusual in comparison.unusual:
         line = evidence.logs.cite(unusual.line)
         when = f"{unusual.lines:,} lines like this from" if unusual.lines > 1 else "at"
@@ -53,7 +53,8 @@ def log_differences(
         yield LogDifference("Logged here" if elsewhere else "Logged only here", detail, in_quotes(line.message))
     for missing in comparison.missing:
         usually = f"{missing.seen_in} of {plural(missing.failovers, 'failover')} that worked"
-        detail = f"by {join_with_and(missing.hosts)} here, unlike in {usually}"
+        since, until = map(timestamp, missing.span)
+        detail = f"by {join_with_and(missing.hosts)} from {since} to {until}, unlike in {usually}"
         yield LogDifference("Not logged", detail, in_quotes(missing.example))
 
 
