@@ -154,8 +154,10 @@ class LogComparer:
         logged = {found.template for found in nearby}
         absent: defaultdict[str, list[LoggedStep]] = defaultdict(list)
         for failover in worked:
+            # The first lines after another type of fault are about that fault, such as "connection refused".
+            earliest_ns = 0 if failover.fault_type == period.fault_type else SLACK_NS
             for step in failover.steps:
-                if step.template not in logged:
+                if step.template not in logged and step.after_ns >= earliest_ns:
                     absent[step.template].append(step)
         for steps in sorted(absent.values(), key=_usual_delay_ns):
             if len(steps) >= USUAL_SHARE * len(worked) and (hosts := self._silent_hosts(period, steps)):

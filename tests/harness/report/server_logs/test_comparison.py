@@ -156,6 +156,13 @@ def test_a_failover_that_worked_just_before_the_failure_hides_nothing(run: Logge
     assert [(one.example, one.failovers, one.span) for one in comparison.missing] == [(s, 2, OUTAGE) for s in STEPS]
 
 
+@pytest.mark.parametrize(("fault_type", "first"), [("kill", "connection reset"), ("power-cut", STEPS[0])])
+def test_a_reaction_to_a_fault_is_expected_only_after_that_type(run: LoggedRun, fault_type: str, first: str) -> None:
+    run.log("n3", "connection reset", 10, 20)
+    run.history.fault(fault_type, 50 * S + MS, 75 * S, ["n3"], [{"down": ["n3"]}])
+    assert missing(compare(run.write()))[0] == first
+
+
 def test_a_message_is_not_missing_before_it_is_due_or_while_the_leader_is_fine(run: LoggedRun) -> None:
     assert missing(compare(run.write(), (50 * S, 51_500 * MS))) == STEPS[:1]
     assert missing(compare(run.folder, (30 * S, 45 * S))) == []
