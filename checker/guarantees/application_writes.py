@@ -113,7 +113,7 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Fi
 def _advice(table: Table, account: Account, listed: FinalList) -> str:
     """Says where to look for the reason for an application's lost writes, or returns "" if we cannot tell."""
     name, causes, own = account.writer, set(account.counts.lost_by), client_writes.account(table).counts
-    if causes == {ledger.CLUSTER}:
+    if ledger.CLUSTER in causes and APPLICATION not in causes:
         setting = table.run.replication and table.run.replication.loss_setting
         return f"To reduce write loss, configure {setting}" if setting else ""
     if application_ledger.has_page_size(listed):

@@ -25,7 +25,7 @@ from onethrone.checker import dns_outages, downtime_text, failover_cost, summary
 from onethrone.checker.election_kinds import THROUGH_LEASE
 from onethrone.checker.impact import ImpactSentence, impact_of, name_cluster
 from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
-from onethrone.checker.ledger import OWN_CLIENTS, WriteCounts
+from onethrone.checker.ledger import LOST_WRITE, OWN_CLIENTS, WriteCounts
 from onethrone.checker.plural import join_with_and, plural
 from onethrone.checker.results import NOT_TESTED, format_duration
 from onethrone.checker.schema import OUT_OF_TIME
@@ -41,7 +41,7 @@ from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import SCENARIOS, Among
 
 LISTED_MAX = 2
-"""Maximum number of impacts, or of fault types, that the conclusion names."""
+"""Maximum number of impacts, or of fault types, that the conclusion names. Lost writes are always named."""
 REASON_CHARS_MAX = 300
 
 _CAPITALIZED_WORD = re.compile(r"[A-Z][a-z]*(?=[ ,'])")
@@ -221,7 +221,8 @@ def _reason_row(verdict: Verdict) -> dict[str, str]:
 def _further_impact(verdict: Verdict) -> Iterator[str]:
     """Yields sentences (possibly empty) on the impact that neither the headline nor the warnings cover."""
     yield from (impact.text.removeprefix(impact.brief).strip() for impact in _main_impact(verdict)[:1])
-    yield from (with_subject(impact, verdict).text for impact in verdict.impact[1:LISTED_MAX])
+    losses = [impact for impact in verdict.impact[LISTED_MAX:] if impact.code == LOST_WRITE]
+    yield from (with_subject(impact, verdict).text for impact in (*verdict.impact[1:LISTED_MAX], *losses))
     yield from _slow_boots(verdict)
     fenced = [overlap for overlap in verdict.allowed_overlaps if overlap.level == "statistic"]
     for impact in impact_of(fenced, verdict.results, verdict.words):

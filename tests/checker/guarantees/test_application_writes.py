@@ -133,6 +133,13 @@ def test_the_cluster_is_responsible_only_if_the_write_had_to_go_to_the_losing_pr
     assert finding.causes == [cause]
 
 
+def test_the_cluster_is_not_blamed_while_a_bad_link_may_have_caused_an_error(tmp_path: Path) -> None:
+    builder = failover(ACKNOWLEDGED - {17}, cluster_loses=[17, 18, 19])
+    builder.hit([{"degraded": {"n1": ["api"]}}], 15, 19)
+    (finding,) = result_of(builder.check(tmp_path)).findings
+    assert finding.causes == ["unknown"]
+
+
 def test_a_list_that_may_be_capped_proves_nothing_against_the_application(tmp_path: Path) -> None:
     (finding,) = result_of(failover(ACKNOWLEDGED - {5, 10, 40, 45}).check(tmp_path)).findings
     assert (finding.causes, "page size" in finding.advice) == (["unknown"], True)

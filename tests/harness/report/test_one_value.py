@@ -10,7 +10,7 @@ from typing import Any
 from xml.etree import ElementTree as ET
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from onethrone.checker.results import format_duration
@@ -174,7 +174,9 @@ def check_writes(run: Planted, text: str) -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=settings().max_examples // 2)
+# Each example renders a report, so shrinking would take minutes.
+@settings(max_examples=settings().max_examples // 2, phases=[Phase.explicit, Phase.generate])
+@example(run=Planted(True, [2, 2, 12], 0, {host: {4} for host in HOSTS}, {"api": {4, 7}}, {"fail_on": ["lost-write"]}))
 @given(run=RUNS)
 def test_one_quantity_has_one_value_in_every_output(run: Planted, tmp_path_factory: pytest.TempPathFactory) -> None:
     outputs = outputs_of(history_of(run).write(tmp_path_factory.mktemp("run") / "history.jsonl"))

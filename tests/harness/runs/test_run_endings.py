@@ -212,8 +212,9 @@ def test_a_summary_does_not_claim_what_was_not_checked(
     forge(monkeypatch, [stated(unjudged=[unchecked])])
     brief = command(capsys, *RUN, tmp_path)[1]
     gap = {"unique-leader": "two leaders", "convergence": "failover", "durability": "lost writes"}[unchecked]
-    assert f"Not tested  {gap} (" in brief
-    assert ("none lost" in brief) is (unchecked != "durability")
+    # The ledger counts lost writes even if `durability` is not enforced.
+    assert (f"Not tested  {gap} (" in brief) is (unchecked != "durability")
+    assert "none lost" in brief
     code, out, _ = command(capsys, *RUN, tmp_path, "-v")
     assert code == 0
     assert [guarantee for guarantee, clause in CLAUSES.items() if clause not in out] == [unchecked]
