@@ -53,9 +53,9 @@ Example: the leader is isolated at 0 s, `detect_s` is 1.5 s, and the step-down d
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from typing import Final
+from typing import Final, Self
 
 from onethrone.checker import application, forwarding, recovery
 from onethrone.checker.application_watch import ApplicationWatch
@@ -65,7 +65,7 @@ from onethrone.checker.deadlines.comparison import compare
 from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts import dns, kubelet, pod_startup, replicas, restarts, voter_counts
 from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged
-from onethrone.checker.facts.fact import EFFECTS
+from onethrone.checker.facts.fact import EFFECTS, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.guarantees import availability, convergence, service_recovery
@@ -386,6 +386,8 @@ class ConvergenceWatch(Watch):
         """Returns `DEADLINE_PASSED` if a cluster that is not stable has had enough time, or "" to keep waiting."""
         live, table = self._live, self._live.table
         is_enforced = "convergence" not in run.unchecked
+        if is_enforced and any(_may_be_brief(group, now_ns) for group in groups):
+            return ""
         quiet_ns = now_ns - max([live.step_at, *map(_booted_at, groups)])
         deadlines = run if is_enforced else run.at_fast_deadlines()
         deadline_ns = max(
@@ -507,7 +509,7 @@ def has_time_left(table: Table, gap: Gap, now_ns: int) -> bool:
 def _role_gaps(table: Table, must_elect: bool) -> list[tuple[Gap, int]]:
     """Returns each enforced gap that waits for an election or a step-down now, with its shortened deadline in ns.
 
-    These are plain gaps from the last restart of the timer, so that evidence against the logs cannot prolong a wait.
+    These gaps begin at the last restart of the timer, and evidence against the logs cannot prolong a wait.
     Without `must_elect`, only the step-downs are returned.
     """
     run, fast, gaps = table.run, table.run.at_fast_deadlines(), []
@@ -520,6 +522,16 @@ def _role_gaps(table: Table, must_elect: bool) -> list[tuple[Gap, int]]:
     return gaps
 
 
+class _OpenElection(leaders.ElectionGap):
+    """A gap without a leader that has the checker's rules, but keeps the deadline that the watch gives it."""
+
+    def part(self, table: Table, since: int, until: int) -> Self:
+        return replace(self, since=since, until=until)
+
+    def contradictions(self, table: Table) -> Iterator[Uncertainty]:
+        return iter(())
+
+
 def _open_election(table: Table) -> Gap | None:
     """Returns the open gap in which the current healthy majority has no leader, or None if there is none."""
     majorities, led = certain_majority(table), leaders.lasting(table, "sure", "may")
@@ -527,8 +539,7 @@ def _open_election(table: Table) -> Gap | None:
     if majority is None or LAST in led or not table.started_at <= LAST < table.stopping_at:
         return None
     since, _ = led.gaps(max(table.started_at, majorities.times[-1]), FOREVER)[-1]
-    paused_ns = leaders.brief(table, "sure", "may").within(since, FOREVER).length_ns
-    return Gap(majority.hosts, since + paused_ns, FOREVER, leaders.deadline_ns(table.run, majority))
+    return _OpenElection(majority.hosts, since, FOREVER, leaders.deadline_ns(table.run, majority))
 
 
 @derived
@@ -592,6 +603,12 @@ def _booted_at(table: Table) -> int:
     ends = [until for _, extent in table.rows("booting", "recovering") for _, until in extent.recorded]
     ends += [until for host in leaders.head_starts(table) for _, until in restarts.rejoining(table, host)]
     return max((until for until in ends if until < FOREVER), default=0)
+
+
+def _may_be_brief(table: Table, now_ns: int) -> bool:
+    """Returns True if the group agreed on its leader so recently that the gap would go on if that leader fell."""
+    ongoing = leaders.agreed(table, "sure", "may").overlapping(LAST, FOREVER)
+    return any(now_ns - since < table.run.detection_ns for since, _ in ongoing)
 
 
 def _may_elect_slowly(table: Table) -> bool:

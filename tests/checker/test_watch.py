@@ -374,3 +374,25 @@ def test_a_stuck_member_does_not_shorten_the_wait_for_followers_that_keep_a_lost
     if elected_s:
         builder.elect("n4", epoch=2, at=elected_s, voters="n2 n3 n4")
     assert ending(builder, 1.0, next_s=20.0) == (DEADLINE_PASSED, about(end_s))
+
+
+@pytest.mark.slow
+def test_a_wait_does_not_give_up_during_a_leadership_that_may_turn_out_to_be_brief() -> None:
+    builder = isolated_leader(elected_s=None, bounds={"detection_s": DETECT_S})
+    for epoch in range(2, 60):
+        builder.elect("n2", epoch, at=2 + 0.3 * epoch, voters="n1 n2")
+        builder.state("n2", at=2.2 + 0.3 * epoch)
+    outcome, ended_s = ending(builder, 2.0)
+    assert outcome == DEADLINE_PASSED
+    assert ended_s > 2 + 2 * CONVERGENCE_S  # only half of the time counts
+
+
+@pytest.mark.slow
+def test_a_restarted_member_gets_back_the_time_that_it_waited_for_a_cpu() -> None:
+    builder = led(bounds={"boot_s": 6 + CONVERGENCE_S})
+    builder.fault("f1", "kill", [{"down": ["n1"]}], 2, 3)
+    builder.stopped("n1", 2.01)
+    builder.started("n1", 3.01)
+    builder.state("n1", at=3.1)
+    builder.wait_for_cpu("n1", 4, 8, ran=0.5, waited=0.5)
+    assert ending(builder, 9.0) == (DEADLINE_PASSED, about(3.02 + 6 + 2 + 4 / 3 * CONVERGENCE_S))
