@@ -22,8 +22,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from onethrone.checker import run_stats
+from onethrone.checker.facts import cpu
 from onethrone.checker.facts.conditions import conditions, expected_majority, leaders
-from onethrone.checker.facts.intervals import Intervals, Span
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.plural import join_with_and
@@ -63,25 +64,36 @@ def _eligible(table: Table, hosts: Iterable[str]) -> set[str]:
     return set(hosts).difference(ineligible, table.run.without_data)
 
 
-def _standing(table: Table, hosts: set[str], since: int, until: int) -> dict[str, RefusedReplica]:
-    """Maps each of these hosts that was refused from the deadline of an outage to its end to its last refusal."""
+def _stands(table: Table, refusal: Op, until: int, at_most: bool) -> Span:
+    """Returns when a refusal stood. `at_most` adds the clock error, and the time up to `until` without a CPU."""
     stands_ns = round(STANDING_SHARE * table.run.convergence_ns)
+    if not at_most:
+        return refusal.time, refusal.time + stands_ns
+    hosts = cpu.with_dependencies(table, frozenset([str(refusal.process)]))
+    lost = cpu.shortage(table, hosts, refusal.time, until).lost
+    return refusal.earliest, Intervals(lost.gaps(refusal.latest, FOREVER)).after(stands_ns)
+
+
+def _standing(
+    table: Table, hosts: set[str], since: int, until: int, at_most: bool = False
+) -> dict[str, RefusedReplica]:
+    """Maps each of these hosts that was refused from the deadline of an outage to its end to its last refusal."""
     due_at = min(since + table.run.convergence_ns, until - 1)
     standing = {}
     for host in sorted(hosts):
         own = [one for one in _refusals(table) if one.replica == host and since <= one.op.time < until]
-        if not Intervals((one.op.time, one.op.time + stands_ns) for one in own).gaps(due_at, until):
+        if not Intervals(_stands(table, one.op, until, at_most) for one in own).gaps(due_at, until):
             standing[host] = own[-1]
     return standing
 
 
-def _standing_in(table: Table, finding: ViolationRecord) -> dict[str, RefusedReplica]:
+def _standing_in(table: Table, finding: ViolationRecord, at_most: bool = False) -> dict[str, RefusedReplica]:
     """Returns `_standing` for the eligible servers of a finding, or nothing unless it is about a missing leader."""
     if finding.code not in OUTAGE_CODES or finding.since is None or finding.until is None:
         return {}
     if finding.numbers.keys() & {"leaders", "brief_leaders"}:
         return {}
-    return _standing(table, _eligible(table, finding.servers), finding.since, finding.until)
+    return _standing(table, _eligible(table, finding.servers), finding.since, finding.until, at_most)
 
 
 def explain(table: Table, finding: ViolationRecord) -> bool:
@@ -110,6 +122,8 @@ def uncertainty(table: Table, finding: ViolationRecord) -> Reason | None:
     is_synchronous = table.run.replication is not None and table.run.replication.synchronous
     if is_synchronous and refused and refused != eligible:
         return Reason("not-reported", "a setting ruled out a replica that may have been the only synchronous standby")
+    if refused != eligible and _standing_in(table, finding, at_most=True).keys() == eligible:
+        return Reason("uncertain", "a lack of CPU time or a clock error may explain the pauses between the refusals")
     if refused and refused == eligible:
         # An uncertainty may have cut the finding short, and must not hide that the outage outlasted the refusals.
         majorities = expected_majority(table, "sure")

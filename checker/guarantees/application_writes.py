@@ -20,7 +20,7 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -65,6 +65,7 @@ def check(table: Table) -> Result:
         if account.counts.unverified:
             reasons.append(_why_incomplete(table, account, listed))
         _check_losses(table, findings, account, listed)
+        reasons += _why_cause_matters(table, findings, account)
         _check_duplicates(table, findings, name, listed)
         _check_refused(table, findings, name, listed)
     return findings.result(stats, reasons)
@@ -108,6 +109,16 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Fi
     is_explained = APPLICATION not in lost_by and bool(table.when("data").may)
     is_ruled_out = ledger.LOST_WRITE in table.run.applications[name].rules_out
     findings.append(finding, ["presence"], is_tolerated=is_explained or not is_ruled_out)
+
+
+def _why_cause_matters(table: Table, findings: Findings, account: Account) -> Iterator[Reason]:
+    """Yields a reason if `--fail-on` names a cause, which the losses with an unknown cause may have had."""
+    policy, unknown = table.run.warning_policy, f"{ledger.LOST_WRITE}:{ledger.UNKNOWN}"
+    is_decided = unknown in policy.accept or policy.level_of_warning(unknown) == "failure"
+    count = account.counts.lost_by.get(ledger.UNKNOWN)
+    if count and not is_decided and findings.would_fail(LOST_WRITE, is_tolerated=True):
+        message = f"--fail-on names a cause, but it is unknown who lost {plural(count, 'write')} to {account.writer}"
+        yield Reason("cause-unknown", message, time=account.with_fate("lost")[0].answer.time)
 
 
 def _advice(table: Table, account: Account, listed: FinalList) -> str:

@@ -117,6 +117,10 @@ EXPLANATIONS = {
     "not-reported": ("The system did not report the data needed to check a guarantee.", _PATTERNS),
     "no-recovery": ("The run did not show that the cluster recovers.", _LONGER),
     "not-tested": ("The run did not test every guarantee.", _LONGER),
+    "cause-unknown": (
+        "It is unknown who lost some writes.",
+        "Add lost-write:unknown to --fail-on or to --accept.",
+    ),
     "fail-on-untested": (
         "--fail-on names something that the run did not test.",
         "Give the run the clients, faults or settings that it needs to test that code, or remove it from --fail-on.",

@@ -95,3 +95,16 @@ def test_a_malformed_refusal_is_rejected(fields: dict[str, Any], tmp_path: Path)
     refuse(builder, "n3", [15], **fields)
     with pytest.raises(HistoryError):
         builder.finish().check(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("busy", "error_s", "outcome"), [("n3", 0, "inconclusive"), ("n2", 0, "failed"), ("", 1, "inconclusive")]
+)
+def test_a_refusal_may_only_seem_to_be_late(busy: str, error_s: int, outcome: str, tmp_path: Path) -> None:
+    builder = outage()
+    refuse(builder, "n3", [19, 21, 25, 27, 29])
+    builder.wait_for_cpu(busy, 21, 25, ran=0.3, waited=0.3)
+    for op in builder.ops:
+        if op.f == "promotion-refused":
+            op.time_error = error_s * 10**9
+    assert builder.finish().check(tmp_path).outcome == outcome

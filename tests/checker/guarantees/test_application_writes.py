@@ -202,3 +202,14 @@ def test_an_unexplained_loss_says_if_all_direct_writes_were_kept(cluster_loses: 
     verdict = failover(ACKNOWLEDGED - {19}, cluster_loses=cluster_loses, rules_out=["lost-write"]).check(tmp_path)
     assert "does not show whether" in verdict.summary
     assert ("The cluster lost none of" in verdict.summary) == (not cluster_loses)
+
+
+@pytest.mark.parametrize(
+    ("lost", "accept", "outcome"),
+    [(10, "all", "failed"), (18, "all", "passed"), (19, "all", "inconclusive"), (19, "lost-write:unknown", "warnings")],
+)
+def test_an_unknown_cause_may_be_the_one_that_fails_the_run(
+    lost: int, accept: str, outcome: str, tmp_path: Path
+) -> None:
+    path = failover(ACKNOWLEDGED - {lost}, cluster_loses=[17, 18, 19]).write(tmp_path / "history.jsonl")
+    assert check(path, policy=WarningPolicy(("lost-write:application",), (accept,))).outcome == outcome
