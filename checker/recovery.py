@@ -49,7 +49,8 @@ def serving(table: Table, host: str, view: View = "sure") -> Intervals:
     if host in late_followers(table.run):  # `convergence` does not wait for it, so its reads are the only check
         joined = ALWAYS - table.when("absent", "stopped", of=host).may
     joined &= converged(table, "recorded", "recorded") & healed(table, view)
-    booting = restarts.head_start(table, host, restarts.silent(table, host), deadline_ns(table.run))
+    opposite: View = "may" if view == "sure" else "sure"
+    booting = restarts.head_start(table, host, restarts.silent(table, host), deadline_ns(table.run), opposite)
     return joined - booting - table.when("no-clients", "outsider", "suspect", "diverged", of=host).may
 
 

@@ -9,6 +9,7 @@ from onethrone.checker.deadlines.leaders import head_starts
 from onethrone.checker.deadlines.majority import where
 from onethrone.checker.deadlines.unclear_times import unconfirmed
 from onethrone.checker.deadlines.writes import WriteGap
+from onethrone.checker.facts.fact import View
 from onethrone.checker.facts.intervals import Intervals, union
 from onethrone.checker.facts.table import Table
 
@@ -27,10 +28,11 @@ def _cannot_rewind(table: Table, gap: RewindGap) -> Intervals:
     return faults | without_primary | table.when("leads", "stopped", of=gap.old_primary).may
 
 
-def _lacks_replicas(table: Table, gap: WriteGap) -> Intervals:
-    times = where(gap.expected(table), lambda majority: majority.is_read_only)
+def _lacks_replicas(table: Table, gap: WriteGap, view: View) -> Intervals:
+    periods = gap.expected(table) if view == "sure" else gap.certain(table)
+    times = where(periods, lambda majority: majority.is_read_only)
     if table.run.replication and table.run.replication.replicas_required:
-        times |= union(head_starts(table).values())  # the primary may need a replica that is rejoining
+        times |= union(head_starts(table, view).values())  # the primary may need a replica that is rejoining
     return times
 
 
@@ -42,8 +44,8 @@ RULES = (
         label="while the primary lacked the replicas that it needs",
         when="A [primary](#primaries) needs replicas to acknowledge a write, and faults leave too few, or a member is "
         "in its [head start](#convergence).",
-        allowance=_lacks_replicas,
-        uncertainty=lambda table, gap: where(gap.certain(table), lambda majority: majority.is_read_only),
+        allowance=lambda table, gap: _lacks_replicas(table, gap, "sure"),
+        uncertainty=lambda table, gap: _lacks_replicas(table, gap, "may"),
     ),
     GapRule(
         name="cannot-rewind",

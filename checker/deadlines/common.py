@@ -49,8 +49,8 @@ def _slow_starts(table: Table, gap: RejoinGap) -> list[cpu.Shortage]:
     shortages = []
     for host in sorted(gap.hosts):
         starting = Intervals(gap.starting(table, host).overlapping(gap.since, gap.since + 1))
-        for since, until in restarts.head_start(table, host, starting, gap.deadline_ns):
-            if until <= gap.since:
+        if gap.since not in restarts.head_start(table, host, starting, gap.deadline_ns, "sure"):
+            for since, until in restarts.head_start(table, host, starting, gap.deadline_ns):
                 shortages.append(cpu.shortage(table, frozenset([host]), since, until))
     return [shortage for shortage in shortages if shortage.lost]
 

@@ -100,10 +100,10 @@ def deadline_ns(run: RunOp, majority: HealthyMajority | None) -> int:
 
 
 @derived
-def head_starts(table: Table) -> dict[str, Intervals]:
-    """Maps each restarted member to the times at which it does not have to follow the leader yet."""
+def head_starts(table: Table, view: View = "may") -> dict[str, Intervals]:
+    """Maps each restarted member to the times at which it certainly or possibly does not have to follow yet."""
     times = {
-        host: restarts.head_start(table, host, restarts.rejoining(table, host), table.run.convergence_ns)
+        host: restarts.head_start(table, host, restarts.rejoining(table, host), table.run.convergence_ns, view)
         for host in table.run.ensemble
     }
     return {host: own for host, own in times.items() if own}
@@ -122,9 +122,9 @@ def agreed(table: Table, faults: View, roles: View) -> Intervals:
             Party(leader, hosts | starting) for leader, hosts in led if starting and now.has_quorum(leader, hosts)
         )
 
-    if not head_starts(table):
+    if not (starts := head_starts(table, roles)):
         return converged(table, faults, roles)
-    states = parties(table, roles).combine(sweep(head_starts(table), frozenset), lambda led, starting: (led, starting))
+    states = parties(table, roles).combine(sweep(starts, frozenset), lambda led, starting: (led, starting))
     return converged(table, faults, roles) | conditions(table, faults).combine(states, has_agreed).where()
 
 

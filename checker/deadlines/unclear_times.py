@@ -31,7 +31,8 @@ def _causes(table: Table, gap: Gap) -> Iterator[Reason]:
         yield Reason("crashed", f"{', '.join(looping)} kept exiting during that time", tuple(looping))
     if table.run.known_limits is None and table.when("degraded", "clock", "disk").may.overlapping(*span):
         yield Reason("uncertain", "this history is too old to record how severe its faults were")
-    pending_ns = table.when("unanswered", "failing").may.within(*span).length_ns
+    since = gap.since - table.run.boot_deadline_ns  # a slow step also blurs the end of the boot that follows it
+    pending_ns = table.when("unanswered", "failing").may.within(since, gap.until).length_ns
     if all((op.time_error or 0) < pending_ns for op in table.events if op.earliest <= gap.until):
         slow = Reason("uncertain", "the hosts were slow to confirm that a fault had taken effect")
         yield gap.shortage(table).stall_reason or slow
@@ -40,8 +41,12 @@ def _causes(table: Table, gap: Gap) -> Iterator[Reason]:
 
 @derived
 def unconfirmed(table: Table) -> Intervals:
-    """Returns the times at which a fault may have been active, although no host ever confirmed that."""
-    return union(_unconfirmed(table.root, fault) for fault in table.faults)
+    """Returns the times at which a fault may have been active, although no host had confirmed that.
+
+    The first instant of a verified step is left out. That step certainly happened, so it may restart a timer once.
+    """
+    pending = Intervals((since + 1, until) for since, until in table.when("unanswered").sure)
+    return pending | union(_unconfirmed(table.root, fault) for fault in table.faults)
 
 
 @derived

@@ -23,9 +23,9 @@ from collections import defaultdict
 from typing import Final
 
 from onethrone.checker.facts.conditions import parties
-from onethrone.checker.facts.fact import ON_HOSTS, Extent, Fact, Rows
+from onethrone.checker.facts.fact import ON_HOSTS, Extent, Fact, Rows, View
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
-from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.history import Op
 
 _PORT_CLOSED: Final = re.compile(
@@ -47,7 +47,7 @@ def closed_ports(table: Table) -> Rows:
         for since, ended_at in lives(table, host):
             until = min(ended_at, table.when("joined", of=host).may.first_from(since))
             closed_at = max((time for time in _refusals(table.root)[host] if since <= time < until), default=since)
-            if since < closed_at <= _boot_time(table, host, since).after(table.run.boot_deadline_ns):
+            if since < closed_at <= _boot_time(table, host, since, "may").after(table.run.boot_deadline_ns):
                 extent = Extent.exactly(Intervals([(since, closed_at)]))
                 yield Fact("booting", host), extent
                 yield Fact("absent", host), extent
@@ -86,16 +86,19 @@ def rejoining(table: Table, host: str) -> Intervals:
     return Intervals((since, min(until, back.first_from(since))) for since, until in lives(table, host))
 
 
-def head_start(table: Table, host: str, starting: Intervals, deadline_ns: int) -> Intervals:
+def head_start(table: Table, host: str, starting: Intervals, deadline_ns: int, view: View = "may") -> Intervals:
     """Returns the grace periods after a server's restarts, in which a timer of `deadline_ns` does not run yet.
 
     A grace period and the deadline add up to `boot_s`, so there is none if the deadline is longer. `starting` has a
     span from each restart until the server first did what the timer waits for, which also ends the grace period.
+    `view` selects the part that is certain, or the longest period that is possible.
     """
     length_ns = table.run.boot_deadline_ns - deadline_ns
     if length_ns <= 0:
         return Intervals()
-    return Intervals((since, min(until, _boot_time(table, host, since).after(length_ns))) for since, until in starting)
+    return Intervals(
+        (since, min(until, _boot_time(table, host, since, view).after(length_ns))) for since, until in starting
+    )
 
 
 @derived
@@ -107,6 +110,8 @@ def silent(table: Table, host: str) -> Intervals:
     return Intervals((since, min(until, served.first_from(since))) for since, until in lives(table, host))
 
 
-def _boot_time(table: Table, host: str, since: int) -> Intervals:
+def _boot_time(table: Table, host: str, since: int, view: View) -> Intervals:
     """Returns the times from `since` on at which nothing kept a host's server from booting at its normal speed."""
-    return Intervals(table.when(*ON_HOSTS, of=host).may.gaps(since, FOREVER))
+    if view == "may" and (started := last_until(table.by_host("started")[host], since)):
+        since = max(since, started.latest)
+    return Intervals(table.when(*ON_HOSTS, of=host).seen(view).gaps(since, FOREVER))

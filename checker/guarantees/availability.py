@@ -61,7 +61,9 @@ def check(table: Table) -> Result:
         # If `durability` is checked, it already gives this as a reason for an inconclusive run.
         is_news = "durability" in table.run.unchecked and (not table.run.workload or clients.of_class(table, "write"))
         return findings.result(stats, [writes.none_acknowledged(table)] if is_news else [], "no write was acknowledged")
-    waits = findings.add_sums(compare(table, gaps(table)))
+    waits = compare(table, gaps(table))
+    idle = {wait.whole for wait, _ in waits.unclear if _was_idle(table, wait)}
+    findings.add_sums(waits.only(lambda wait: wait.whole not in idle))
     for wait in waits.missed:
         _report_violation(table, findings, wait)
     spans = [(wait.since + table.run.convergence_ns, wait.until) for wait, _ in waits.unclear]
@@ -111,6 +113,11 @@ def _check_members(table: Table, findings: Findings) -> list[Reason]:
 
 
 # ---- whether writes were tested --------------------------------------------------------------------------------------
+
+
+def _was_idle(table: Table, wait: GapPiece) -> bool:
+    """Returns True if a gap is no outage, because clients that need not write all the time sent nothing."""
+    return not (_has_tried(table, *wait.whole.span) or failed_attempts(table, *wait.whole.span))
 
 
 def _has_tried(table: Table, since: int, until: int) -> bool:

@@ -218,8 +218,9 @@ def ready_at(table: Table, faults: View, host: str, since: int) -> int:
     """Returns when a candidate that could get the lease from `since` on has finished backing off and booting, in ns."""
     retries_at = max([since, *(until for _, until in backoffs(table, faults, host).overlapping(since, since + 1))])
     starts = _boots(table, faults, host)
-    position = bisect_right(starts, since, key=attrgetter("latest"))
-    last_and_next = [op.latest for op in starts[max(0, position - 1) : position + 1]]
+    started_at = attrgetter("latest" if faults == "may" else "time")
+    position = bisect_right(starts, since, key=started_at)
+    last_and_next: list[int] = [started_at(op) for op in starts[max(0, position - 1) : position + 1]]
     boots = (
         time + table.run.boot_deadline_ns
         for time in last_and_next

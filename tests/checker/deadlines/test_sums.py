@@ -98,3 +98,9 @@ def test_the_table_has_every_rule_once() -> None:
     sources = "".join(path.read_text() for path in (ROOT / "checker").rglob("*.py"))
     names = sorted(set(re.findall(r'GapRule\(\s+name="([^"]+)"', sources)))
     assert [rule.name for rule in interface.rules()] == names
+
+
+def test_a_time_in_which_nobody_had_to_write_is_not_the_worst_gap(tmp_path: Path) -> None:
+    verdict = checked(outage(9), tmp_path)
+    assert verdict.outcome == "passed"
+    assert "6.0 s without agreement on a leader" in verdict.worst_gap_text

@@ -1,0 +1,69 @@
+"""An allowance counts only while it certainly applied. The rest of its time neither passes nor fails a run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.checker.guarantees import test_application_recovery as application
+from tests.checker.history_builder import HistoryBuilder
+from tests.checker.lease_builder import LeaseHistoryBuilder
+from tests.checker.long_histories import answer, checked, led
+
+SECOND = 10**9
+
+
+def delay_ok(builder: HistoryBuilder, invoked_at: float, delay_s: float) -> None:
+    (ok,) = (op for at, _, op in builder.entries if op.process == "nemesis" and at == invoked_at + 0.02)
+    builder.drop(ok.f, invoked_at + 0.02)
+    builder.add("nemesis", "ok", ok.f, ok.value, at=invoked_at + 0.02 + delay_s)
+
+
+def blur_restarts(builder: HistoryBuilder, error_s: int) -> None:
+    for op in builder.ops:
+        if op.f in ("started", "state") and 24 * SECOND <= op.time < 25 * SECOND:
+            op.time_error = error_s * SECOND
+
+
+@pytest.mark.parametrize(
+    ("follows_at", "delay_s", "error_s", "outcome"),
+    [
+        (35, 2, 2, "passed"),
+        (37, 0, 0, "not-following"),
+        (37, 2, 0, "uncertain"),
+        (37, 0, 2, "clock-error"),
+        (39, 2, 2, "not-following"),
+    ],
+)
+def test_the_head_start_of_a_member(follows_at: int, delay_s: int, error_s: int, outcome: str, tmp_path: Path) -> None:
+    builder = led(bounds={"boot_s": 12})
+    builder.fault("f1", "kill", [{"down": ["n1"]}], 20, 24)
+    builder.stopped("n1", 20.01)
+    builder.started("n1", 24.01)
+    builder.state("n1", at=24.1)
+    builder.follow("n1", "n3", 1, follows_at)
+    delay_ok(builder, 24, delay_s)
+    blur_restarts(builder, error_s)
+    assert answer(checked(builder, tmp_path, epoch=1)) == outcome
+
+
+@pytest.mark.parametrize(("works_at", "outcome"), [(39, "passed"), (43, "inconclusive"), (45, "failed")])
+def test_the_boot_of_a_candidate(works_at: int, outcome: str, tmp_path: Path) -> None:
+    builder = LeaseHistoryBuilder()
+    builder.works("n2", 1, 9.8)
+    for host in builder.candidates:
+        builder.kill(host, 10, 24)
+    builder.works("n3", works_at, 90, lead=True)
+    blur_restarts(builder, 2)
+    assert builder.finish(90).check(tmp_path).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("healed_at", "delay_s", "outcome"), [(49, 0, "failed"), (49, 2, "inconclusive"), (51, 2, "warnings")]
+)
+def test_a_fault_on_an_application(healed_at: int, delay_s: int, outcome: str, tmp_path: Path) -> None:
+    builder = application.failover("kill", healed_s=110)
+    builder.fault("f2", "pause", [{"paused": ["api"]}], 45, healed_at)
+    delay_ok(builder, healed_at, delay_s)
+    assert application.checked(builder, application.down_until(112), tmp_path).outcome == outcome
