@@ -72,6 +72,8 @@ def _start(fault: InjectedFault, timeline: Timeline) -> int:
     A kill may wait for an event, such as the server's next write. If the server still reported its state in the
     meantime, the kill is dated by the server's exit.
     """
+    if fault.took_effect > timeline.until(fault) + PROMPT_NS:
+        return fault.since  # The host's time is not on the run's clock, and must not move the fault out of its window.
     if len(fault.takes_down) == 1 and not is_graceful(fault):
         states = timeline.between(fault.takes_down[0], fault.took_effect, fault.started or 0)
         if states and states[0].is_report:
