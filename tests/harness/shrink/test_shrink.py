@@ -75,7 +75,8 @@ def test_the_explanation_says_who_led_what_went_wrong_and_what_was_violated(shru
     assert (shrunk.folder / "explanation.txt").read_text(encoding="utf-8").strip() == shrunk.explanation
     opening, *lines = shrunk.explanation.splitlines()
     assert opening.startswith(check(shrunk.folder).impact[0].text)
-    assert 1 < len(lines) <= 6
+    assert "n3 is the leader" in lines[0]
+    assert "n3 is killed" in lines[1]
 
 
 def test_the_emitted_test_says_how_to_install_onethrone_and_imports_only_its_public_module(
