@@ -67,7 +67,7 @@ def test_it_is_listed_and_checks_a_run_that_is_older_than_itself(copy: Path) -> 
 
     output_of(copy, "report old")
     page = (copy / "old/report.html").read_text()
-    assert all(text in page for text in (sentence, STATEMENT, "There were too many elections"))
+    assert all(text in page for text in (sentence, STATEMENT, "leads epoch 3"))
 
 
 @pytest.mark.slow
@@ -76,7 +76,7 @@ def test_a_run_that_violates_it_is_shrunk(copy: Path) -> None:
     assert re.search(r"(FAILED:|Also ).* led in .*epoch", summary)
     command = "shrink results/latest --guarantee few-epochs --runs 3 --jobs 1 --out small --json"
     assert json.loads(output_of(copy, command))["guarantee"] == "few-epochs"
-    assert re.search(r" led in .*epoch.* too many elections", (copy / "small/explanation.txt").read_text())
+    assert re.search(r" led in .*epoch.* leads epoch 3", (copy / "small/explanation.txt").read_text())
 
 
 def test_a_code_that_this_version_does_not_know_gets_a_sentence_and_comes_last() -> None:

@@ -309,8 +309,8 @@ def test_saved_verdict_has_the_names_of_a_new_one(old: Path, name: str) -> None:
     removed = key_paths(translated) - key_paths(json.loads(verdict_file.text(new)))
     if name == "runs/lease":  # 0.5 called `lease-expiry` untestable, although it measured it
         removed -= {".untestable.guarantees", ".untestable.guarantees.lease-expiry"}
-    # Warnings have replaced these parts.
-    assert {path for path in removed if not re.search(r"\.(failover_cost|limits|violations)\b", path)} == set()
+    # Warnings have replaced the first three. `proving` was a misleading count, and is now `windows` minus `short`.
+    assert {path for path in removed if not re.search(r"\.(failover_cost|limits|violations|proving)\b", path)} == set()
 
 
 def test_history_has_the_current_names(old: Path, tmp_path: Path) -> None:
