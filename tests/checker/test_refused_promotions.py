@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
+from onethrone.checker.verdict import check
 from tests.checker.comparison import compare_file
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
@@ -108,3 +110,18 @@ def test_a_refusal_may_only_seem_to_be_late(busy: str, error_s: int, outcome: st
         if op.f == "promotion-refused":
             op.time_error = error_s * 10**9
     assert builder.finish().check(tmp_path).outcome == outcome
+
+
+@pytest.mark.slow
+def test_a_run_of_patroni_passes_only_because_of_its_refusals(tmp_path: Path) -> None:
+    """The schedule lies next to the recording."""
+    recording = Path(__file__).parent / "recorded" / "lagging-replicas.jsonl.gz"
+    verdict = check(recording)
+    (warning,) = verdict.findings
+    assert (verdict.outcome, warning.setting) == ("warnings", "maximum_lag_on_failover")
+    assert "My wal position exceeds maximum replication lag" in warning.message
+
+    without = tmp_path / "history.jsonl"
+    without.write_bytes(gzip.decompress(recording.read_bytes()).replace(b"promotion-refused", b"unmatched-refusal"))
+    (violation,) = check(without).violations
+    assert (violation.since, violation.until) == (warning.since, warning.until)

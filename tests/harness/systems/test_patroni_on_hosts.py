@@ -120,3 +120,11 @@ def test_members_that_are_their_own_store_decide() -> None:
     write_inline(configurations, {})
     passed_run(KILL_PRIMARY)
     assert run_op()["replication"]["deciders"] == ["pg1", "pg2", "pg3"]
+
+
+@pytest.mark.catalog
+def test_lagging_replicas_cause_a_warning_that_names_the_setting() -> None:
+    schedule = str(ROOT / "tests/checker/recorded/lagging-replicas.toml")
+    options = ("--set", "stores=1", "--hosts", "lab:3", "--schedule", schedule)
+    assert_passed_unless_starved(onethrone("run", "--system", "patroni", *options, timeout_s=900), RESULTS)
+    assert "maximum_lag_on_failover" in [warning.setting for warning in check(latest_run(RESULTS)).warnings]
