@@ -39,6 +39,16 @@ def _has_joined(op: Op) -> bool:
     )
 
 
+def _without_late_lines(reports: list[Op]) -> Iterator[Op]:
+    """A state between a `stopped` and the next `started` says nothing about a new process."""
+    is_running = True
+    for op in reports:
+        if op["f"] != "state":
+            is_running = op["f"] == "started"
+        elif is_running:
+            yield op
+
+
 def _breaks(case: Case, fault: Fault, host: str) -> bool:
     """Whether the fault hit the host's data or own name, or broke its disk."""
     size = fault.value.get("size")
@@ -92,7 +102,7 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
         yield HELD
     if _signal(stop) == SIGKILL:
         yield UNCERTAIN
-    joined = max((earliest(op) for op in before if _has_joined(op)), default=-inf)
+    joined = max((earliest(op) for op in _without_late_lines(before) if _has_joined(op)), default=-inf)
     recent = [fault for fault in begun if joined <= fault.until]
     if any(_breaks(case, fault, host) or fault.type == "power-cut" for fault in recent):
         yield OPEN

@@ -92,9 +92,17 @@ class Fault:
         oks = [(a["time"], b["time"]) for a, b in self.steps if b["type"] == "ok" and b["time"] <= time]
         asked, since = max(oks, default=(inf, inf))
         healed = {op["process"] for op in self.healed if asked <= latest(op) and earliest(op) <= time}
-        started = {("down", op["process"]) for op in self.starts if since <= op["time"] and earliest(op) <= time}
+        starts = [op for op in self.starts if since <= op["time"] < self.until]
+        started = {("down", op["process"]) for op in starts if earliest(op) <= time}
         back = {("down", op["process"]) for op in self.starts if since <= earliest(op) and latest(op) <= time}
         return frozenset(fact for fact in done - started if fact[1] not in healed), may - back - self._undone(may, time)
+
+    def shutdowns(self) -> Iterator[tuple[str, Span]]:
+        """From each request to stop a server gracefully until its exit. It still runs in that time."""
+        for op in self.case.those("stopped"):
+            _, done, may = [change for change in self.changes if change[0] <= op["time"]][-1]
+            if op["value"].get("asked") == "stop" and ("down", op["process"]) in may - done:
+                yield op["process"], (self.since, op["time"])
 
     def _undone(self, facts: Facts, time: float) -> Facts:
         """The effects that are surely gone, since their hosts healed them and no step can have applied them again."""
@@ -183,8 +191,7 @@ class Period(NamedTuple):
 
     host: str
     may: Span
-    known: Span
-    stalled: Span
+    lost: Span
     delay: int
     stood_still: bool
 
@@ -207,6 +214,6 @@ def _period(starved: list[Op], end: Op) -> Period:
     since, until = starved[0]["time"], end["time"]
     delays = [op["value"][name] for op in [*starved, end] for name in ("late_ns", "longest_ns") if name in op["value"]]
     delay, still = max(delays, default=until - since), all(op["value"].get("stood_still") for op in starved)
-    known = since, min(until, max(since + delay, 0 if still else until - SECOND))
     may = min(map(earliest, starved)), latest(end)
-    return Period(starved[0]["process"], may, known, known if still else (since, until), delay, still)
+    lost = (since, min(until, since + delay)) if still else may
+    return Period(starved[0]["process"], may, lost, delay, still)

@@ -198,7 +198,7 @@ def fencing_tokens(case: Case) -> Iterator[Answer]:
         if old.token == new.token and old.host != new.host:
             yield UNCERTAIN if lost <= new.begun else VIOLATED
         elif new.token < old.token and old.begun < _acquired_after(case, new) and not _is_repeat(case, new):
-            yield UNCERTAIN if lost <= new.begun else case.by_silence_of(new.host)
+            yield UNCERTAIN if lost <= new.begun else case.by_silence_of(old.host, new.host)
         elif new.token < old.token:
             yield NOT_VIOLATED
 
@@ -254,7 +254,7 @@ def failover(case: Case) -> Iterator[Answer]:
     if not working:
         yield NOT_VIOLATED
         return
-    end = min(case.horizon, case.shutdown)
+    end = min(case.horizon - 30 * SECOND if case.is_truncated else case.horizon, case.shutdown)
     steps = [op["time"] for fault in faults(case) for op in fault.ops]
     blur = 4 * max(op.get("time_error", 0) for op in case.those("act"))
     not_ready = [_not_ready(case, host) for host in case.hosts("candidate")]

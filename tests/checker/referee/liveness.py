@@ -22,26 +22,53 @@ from tests.checker.referee.moments import (
     leaders,
     moments,
 )
-from tests.checker.referee.recovery import forwarding
-from tests.checker.referee.restarts import moments_with_head_starts
-from tests.checker.referee.waits import Tick, Wait, grown, late_in_best_case, late_in_worst_case, length, waits, within
+from tests.checker.referee.recovery import EFFECTS, forwarding
+from tests.checker.referee.restarts import moments_with_head_starts, slow_rejoins
+from tests.checker.referee.waits import (
+    Tick,
+    Wait,
+    grown,
+    late_in_best_case,
+    late_in_worst_case,
+    length,
+    span_of,
+    waits,
+    within,
+)
 
 NOBODY: Hosts = frozenset()
 BEST_CASE, WORST_CASE = "best case", ("with uncertain faults", "without them")
 RECOVERIES = ("majority", "core"), ("everyone", "all")
 
 
-def _due(case: Case, moment: Moment, reading: str) -> Majority | None:
+@lru_cache(maxsize=8)
+def _majorities(case: Case, reading: str) -> list[tuple[Moment, Majority | None]]:
+    """The majority that must act in each moment. The worst case ignores a change that repeats briefly."""
     if reading == BEST_CASE:
-        return certain(case, moment)
-    return expected(case, moment.may if reading == WORST_CASE[0] else moment.sure, moment.may, moment.members)
+        return [(moment, certain(case, moment)) for moment in moments_with_head_starts(case)]
+
+    def facts(moment: Moment) -> Facts:
+        return moment.may if reading == WORST_CASE[0] else moment.sure
+
+    def causes(moment: Moment) -> object:
+        return {fact for fact in facts(moment) if fact[0] in EFFECTS}, moment.members.decided
+
+    found = []
+    for _, period in groupby(moments_with_head_starts(case), causes):
+        current: Majority | None = None
+        changes = set()
+        for due, same in groupby(period, lambda m: expected(case, facts(m), m.may, m.members)):
+            stretch = list(same)
+            if not current or (current, due) not in changes or stretch[-1].until - stretch[0].since > case.convergence:
+                changes.add((current, due))
+                current = due
+            found += [(moment, current) for moment in stretch]
+    return found
 
 
 def _leaders(case: Case, moment: Moment, reading: str) -> Hosts:
-    stalls = [period for period in periods(case) if period.delay >= case.detection]
-    stalled = {("stalled", p.host) for p in stalls if within(moment, [p.may if reading == BEST_CASE else p.stalled])}
     roles = moment.may if reading == BEST_CASE else moment.sure
-    return leaders(case, roles | stalled, moment.may if reading == WORST_CASE[0] else moment.sure, moment.members)
+    return leaders(case, roles, moment.may if reading == WORST_CASE[0] else moment.sure, moment.members)
 
 
 def _acks(case: Case) -> list[int]:
@@ -50,36 +77,51 @@ def _acks(case: Case) -> list[int]:
 
 @lru_cache(maxsize=8)
 def _leaderless(case: Case, reading: str) -> list[Tick]:
-    def situation(moment: Moment) -> tuple[Majority | None, bool]:
-        due = _due(case, moment, reading)
+    def situation(pair: tuple[Moment, Majority | None]) -> tuple[Majority | None, bool]:
+        moment, due = pair
         return due, bool(due and _leaders(case, moment, reading))
 
     ticks = []
-    for (due, led), same in groupby(moments_with_head_starts(case), situation):
-        stretch = list(same)
-        met = led and not _is_brief(case, stretch[0].since, stretch[-1].until)
+    for (due, led), same in groupby(_majorities(case, reading), situation):
+        stretch = [moment for moment, _ in same]
+        met = led and not _is_brief(case, stretch[0].since, stretch[-1].until, reading)
         ticks += [Tick(moment, None if met else due, due.hosts if due else NOBODY, not led) for moment in stretch]
     return ticks
 
 
-def _is_brief(case: Case, since: float, until: float) -> bool:
+def _is_brief(case: Case, since: float, until: float, reading: str) -> bool:
     starts = [
         (a["time"], b["time"])
         for fault in faults(case)
         for a, b in fault.steps[:1]
         if b["type"] != "fail" and (fault.is_large() or not (fault.effects or fault.had_no_effect))
+        if fault.verified or reading == BEST_CASE
     ]
+    if reading != BEST_CASE:
+        starts = [(max(begin, end - case.convergence), end) for begin, end in starts]
     cut_short = any(begin <= until and since <= end for begin, end in [*starts, *case.phases("end")])
     wrote = any(since <= time <= since + case.detection for time in _acks(case))
     return until - since < case.detection and not cut_short and not wrote
 
 
-@lru_cache(maxsize=16)
-def _outages(case: Case, reading: str, *, gray: bool) -> list[Wait]:
-    late = (late_in_best_case if reading == BEST_CASE else late_in_worst_case)(
-        case, _leaderless(case, reading), case.convergence
-    )
-    return [wait for wait in late if _is_gray(case, wait) == gray]
+@lru_cache(maxsize=4)
+def _proven(case: Case) -> list[Wait]:
+    """The outages that are late even in the best case."""
+    late = late_in_best_case(case, _leaderless(case, BEST_CASE), case.convergence, list(slow_rejoins(case)))
+    return [wait for wait in late if not _is_too_old(case, wait)]
+
+
+@lru_cache(maxsize=4)
+def _unproven(case: Case) -> list[Wait]:
+    """The other outages that are late in the worst case. Each is listed once."""
+    found: list[Wait] = []
+    for reading in reversed(WORST_CASE):
+        for wait in late_in_worst_case(case, _leaderless(case, reading), case.convergence):
+            known = [span_of(other) for other in [*_proven(case), *found] if other[0].hosts & wait[0].hosts]
+            since, until = span_of(wait)
+            if all(min(until, end) - max(since, begin) <= case.convergence / 2 for begin, end in known):
+                found.append(wait)
+    return found
 
 
 def _is_gray(case: Case, wait: Wait) -> bool:
@@ -90,7 +132,7 @@ def _is_gray(case: Case, wait: Wait) -> bool:
 
 def _unless_witnessed(case: Case, wait: Wait) -> Answer:
     """Classifies a best-case wait.  The referee asks only whether there is independent evidence, not what it says."""
-    since, until = wait[0].moment.since, wait[-1].moment.until
+    since, until = span_of(wait)
     witnessed = case.run.get("complete_reports") is False and (
         any(since <= latest(op) and earliest(op) <= until for op in case.those("status"))
         or any(since <= time <= until for time in _acks(case))
@@ -109,9 +151,8 @@ def _may_be_known_limit(case: Case, wait: Wait) -> bool:
 
 
 def _uncertain(case: Case, wait: Wait) -> Answer:
-    """Classifies a worst-case wait.  The referee's best-case clock stops for the whole period of a standstill."""
-    stood_still = any(p.stood_still and within(tick.moment, [p.may]) for p in periods(case) for tick in wait)
-    return OPEN if stood_still else NOT_VIOLATED if _may_be_known_limit(case, wait) else UNCERTAIN
+    """Classifies a worst-case wait."""
+    return NOT_VIOLATED if _may_be_known_limit(case, wait) else UNCERTAIN
 
 
 def _codes(case: Case, wait: Wait) -> tuple[str, ...]:
@@ -136,13 +177,12 @@ def _outage(case: Case, wait: Wait, answer: Answer, *codes: str) -> Finding:
 
 
 def convergence(case: Case) -> Iterator[Answer | Finding]:
-    for wait in _outages(case, BEST_CASE, gray=False):
-        yield _outage(case, wait, _unless_witnessed(case, wait), *_codes(case, wait))
-    gray = [(w[0].moment.since, w[-1].moment.until) for one in WORST_CASE for w in _outages(case, one, gray=True)]
-    for wait in (wait for reading in WORST_CASE for wait in _outages(case, reading, gray=False)):
-        is_also_gray = any(within(tick.moment, gray) for tick in wait)  # then `gray-failures` may have this outage
-        answer = _uncertain(case, wait) | HELD if is_also_gray else _uncertain(case, wait)
-        yield _outage(case, wait, answer, "no-leader", "not-following")
+    for wait in _proven(case):
+        if not _is_gray(case, wait):
+            yield _outage(case, wait, _unless_witnessed(case, wait), *_codes(case, wait))
+    for wait in _unproven(case):
+        if not _is_gray(case, wait):
+            yield _outage(case, wait, UNCERTAIN, "no-leader", "not-following")
     yield from (_recovery(case, names) for names in RECOVERIES)
     yield from (_boots(case, host) for host in (case.voters if case.group else case.roles))
 
@@ -191,30 +231,18 @@ def _is_too_old(case: Case, wait: Wait) -> bool:
     return bool(due and due.beside) and "known_limits" not in case.run
 
 
-def _is_part_of_proven_outage(case: Case, wait: Wait) -> bool:
-    """Whether a gray wait belongs to a longer outage that already violates `convergence`."""
-    proven = [other[0].moment for other in _outages(case, BEST_CASE, gray=False)]
-    spans = [(w[0].moment.since, w[-1].moment.until) for one in WORST_CASE for w in _outages(case, one, gray=True)]
-    around = [span for span in spans if within(wait[0].moment, [span])]
-    return any(within(moment, around) for moment in proven)
-
-
 def _under_known_limit(case: Case, wait: Wait, code: str) -> Iterator[Finding]:
     if _may_be_known_limit(case, wait):
         yield Finding(OPEN, (code,), is_tolerated=True)
 
 
 def gray_failures(case: Case) -> Iterator[Answer | Finding]:
-    for wait in _outages(case, BEST_CASE, gray=True):
-        yield from _under_known_limit(case, wait, "gray-outage")
-        if _is_too_old(case, wait):
-            yield NOT_VIOLATED if _is_part_of_proven_outage(case, wait) else UNCERTAIN
-        else:
+    for wait in _proven(case):
+        if _is_gray(case, wait):
+            yield from _under_known_limit(case, wait, "gray-outage")
             answer = OPEN if _may_be_known_limit(case, wait) else _unless_witnessed(case, wait)
             yield _outage(case, wait, answer, "gray-outage")
-    for wait in (wait for reading in WORST_CASE for wait in _outages(case, reading, gray=True)):
-        always_gray = all((due := certain(case, tick.moment)) and due.is_gray for tick in wait)
-        yield _uncertain(case, wait) | (UNCERTAIN if always_gray else HELD)  # or else `convergence` may have it
+    yield from (_uncertain(case, wait) for wait in _unproven(case) if _is_gray(case, wait))
 
 
 def stepping_down(case: Case) -> Iterator[Answer]:
@@ -225,9 +253,7 @@ def stepping_down(case: Case) -> Iterator[Answer]:
         worst_case = [Tick(m, _is_alone(case, m, host, m.may, m.sure), alone) for m in moments(case)]
         asked = case.run.get("complete_reports") is False and case.those("status", by=host)
         yield from (NOT_HELD if asked else VIOLATED for _ in late_in_best_case(case, best_case, deadline))
-        for wait in late_in_worst_case(case, worst_case, deadline):
-            verifying = any(within(tick.moment, steps(case, "ok", "info")) for tick in wait)
-            yield _uncertain(case, wait) | (HELD if verifying and length(wait) <= 4 * deadline else UNCERTAIN)
+        yield from (UNCERTAIN for _ in late_in_worst_case(case, worst_case, deadline))
 
 
 def _is_alone(case: Case, moment: Moment, leader: str, against: Facts, allowances: Facts) -> bool:
@@ -256,25 +282,19 @@ def _not_serving(case: Case) -> Iterator[Answer | Finding]:
     if not acks:
         yield NOT_VIOLATED
         return
-    outages = [wait for gray in (False, True) for wait in _outages(case, BEST_CASE, gray=gray)]
-    counted = [(wait[0].moment.since, wait[-1].moment.until) for wait in outages]
     unclear = case.groups or any(fault.value.get("cuts_clients") for fault in faults(case))
     for wait in late_in_best_case(case, _unserved(case, BEST_CASE), deadline):
         yield from _under_known_limit(case, wait, "not-serving")
-        twice = any(within(tick.moment, counted) for tick in wait)
-        yield (
-            OPEN
-            if twice or unclear or _may_be_known_limit(case, wait)
-            else UNCERTAIN
-            if _is_too_old(case, wait)
-            else VIOLATED
-        )
+        if unclear or _may_be_known_limit(case, wait):
+            yield OPEN
+        else:
+            yield UNCERTAIN if _is_too_old(case, wait) else VIOLATED
     busy = "client_timeout_s" in case.run
     failures = [time for invoke, op in _failed(case) for time in (invoke["time"], op["time"])]
     for wait in (
         wait for reading in WORST_CASE for wait in late_in_worst_case(case, _unserved(case, reading), deadline)
     ):
-        if busy and not unclear and not any(within(tick.moment, counted) for tick in wait):
+        if busy and not unclear:
             yield _uncertain(case, wait)
         elif busy or any(wait[0].moment.since <= time <= wait[-1].moment.until for time in failures):
             yield _uncertain(case, wait) | HELD
@@ -292,8 +312,9 @@ def _not_serving(case: Case) -> Iterator[Answer | Finding]:
 def _unserved(case: Case, reading: str) -> Iterator[Tick]:
     restarts = [*_acks(case), *_handovers(case)]
     first = min(op["time"] for op in case.clients)
-    for moment in moments_with_head_starts(case):
-        due = _due(case, moment, reading) if first <= moment.since < case.shutdown else None
+    reported = [span_of(wait) for wait in _proven(case)]
+    for moment, majority in _majorities(case, reading):
+        due = majority if first <= moment.since < case.shutdown and not within(moment, reported) else None
         if due and reading == BEST_CASE:
             servers = due.hosts | (_leaders(case, moment, BEST_CASE) if case.run.get("leader_reads") else NOBODY)
             due = (

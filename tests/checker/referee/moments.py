@@ -27,16 +27,18 @@ def moments(case: Case) -> list[Moment]:
     times: set[float] = {time for op in case.ops for time in (earliest(op), op["time"], latest(op))}
     times |= {op["time"] for op in case.clients} | {case.horizon, case.last + 1}
     times |= {op["time"] + case.timeout for op in case.clients if op["type"] == "invoke" and op["f"] in ATTEMPTS}
-    times |= {period.known[1] for period in periods(case)} | {span[1] for _, span in allowances(case)}
+    times |= {period.lost[1] for period in periods(case)} | {span[1] for _, span in allowances(case)}
     times |= {op["time"] - op["value"]["span_ns"] for op in case.those("cpu-wait")}
     reports = [row for host in case.roles for row in _reported(case, host)]
     reports += [row for host in case.roles for row in _closed_ports(case, host)]
+    reports += [(("stopping", host), span, span) for fault in faults(case) for host, span in fault.shutdowns()]
     times |= {span[0] for _, span, _ in reports if span[0] > -inf}
-    found = []
+    found, killed = [], set[Fact]()
     for since, until in pairwise(sorted(time for time in times if time <= case.last + 1)):
         sure, may, small = effects_at(case, since)
-        may |= {fact for fact, _, (begin, end) in reports if begin <= since < end}
-        sure |= {fact for fact, (begin, end), _ in reports if begin <= since < end}
+        killed |= {("unheard", fact[1]) for fact in sure if fact[0] == "down"}
+        may |= {fact for fact, _, (begin, end) in reports if begin <= since < end} - killed
+        sure |= {fact for fact, (begin, end), _ in reports if begin <= since < end} - killed
         found.append(Moment(since, until, frozenset(sure), frozenset(may), small, changes(case).at(since)))
     return found
 
@@ -195,11 +197,16 @@ def majority(case: Case, facts: Facts, members: Members) -> Majority | None:
     if not quorums:
         return None
     hosts = frozenset().union(*quorums)
-    near = {h for h in case.roles if not is_offline(facts, h) and any(drops(facts, h, other) < 2 for other in hosts)}
+    stopping = {
+        host for host in case.roles if has(facts, host, "stopping") and not has(facts, host, "paused", "absent")
+    }
+    running = stopping | {host for host in case.roles if not is_offline(facts, host)}
+    near = {host for host in running if any(drops(facts, host, other) < 2 for other in hosts)}
     found = Majority(hosts, hosts - members.sure_voters, members.removed & near)
     if hosts in quorums and online & near == hosts:
         return found
-    bad = frozenset(pair for pair in combinations(sorted(online), 2) if not works(facts, *pair))
+    links = (fact for fact in facts if fact[0] in OF_LINKS)
+    bad = frozenset(link for link in links if set(link[1:]) <= (members.voters if link[0] == "drops" else healthy))
     return found._replace(beside=(healthy, online, bad))
 
 
@@ -242,9 +249,7 @@ def leaders(case: Case, roles: Facts, effects: Facts, members: Members, any_quor
         }
         has_quorum = leader in behind and any(case.is_quorum(behind, voters) for voters in members.configurations)
         needed = {
-            host
-            for host in members.sure_voters
-            if due and host in due.hosts and not has(roles, host, "stalled", "starting")
+            host for host in members.sure_voters if due and host in due.hosts and not has(roles, host, "starting")
         }
         if has_quorum and (not due or due.beside or (leader in due.hosts and needed <= behind)):
             found.add(leader)

@@ -14,11 +14,11 @@ from math import inf
 from tests.checker.referee import values
 from tests.checker.referee.answers import FAILED, HELD, INCONCLUSIVE, NOT_VIOLATED, PASSED, UNCERTAIN, Answer
 from tests.checker.referee.case import SECOND, Case, Op, Span
-from tests.checker.referee.faults import GRAY, OF_LINKS, faults, periods
+from tests.checker.referee.faults import GRAY, OF_LINKS, faults
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.moments import Moment, has, joined, leaders, moments
-from tests.checker.referee.restarts import cut, head_starts
-from tests.checker.referee.waits import Tick, late_in_best_case, late_in_worst_case, length, within
+from tests.checker.referee.restarts import cut, head_starts, slow_boots
+from tests.checker.referee.waits import Tick, is_unobserved, late_in_best_case, late_in_worst_case, length, within
 
 Call = tuple[Op, Op]
 EFFECTS = ("down", "paused", *GRAY, *OF_LINKS)
@@ -42,20 +42,21 @@ def healed(case: Case) -> list[Span]:
     return joined(moment for moment in moments(case) if moment.since >= first and not _is_faulted(moment))
 
 
+def _served_at(case: Case, host: str) -> list[float]:
+    return [op["time"] for op in case.clients if op.get("server") == host and op["type"] == "ok"]
+
+
 @lru_cache(maxsize=40)
 def serving(case: Case, host: str, *, surely: bool) -> list[Span]:
     """When all faults were healed, and the host had booted and had joined a converged cluster."""
-    answers = [op["time"] for op in case.clients if op.get("server") == host and op["type"] == "ok"]
     booting = [
-        (since, min([until, *(time for time in answers if time >= since)]))
+        (since, min([until, *(time for time in _served_at(case, host) if time >= since)]))
         for since, until in head_starts(case, host, deadline(case))
     ]
     booting += [(f.since, f.until) for f in faults(case) if f.value.get("cuts_clients") and surely]
-    stalls = [period for period in periods(case) if period.delay >= case.detection and not surely]
 
     def must_serve(moment: Moment) -> bool:
         roles = moment.sure if surely else moment.may
-        roles |= {("stalled", period.host) for period in stalls if within(moment, [period.may])}
         if not within(moment, healed(case)) or within(moment, booting):
             return False
         if case.groups:  # the referee does not know in which group a value is
@@ -92,8 +93,9 @@ def _timed(case: Case, host: str, series: list[Span], restarts: list[Span], most
 
     if max(until for _, until in series) - series[0][0] <= most or length(ticks([], surely=False)) <= most:
         return HELD
-    is_observed = host not in case.silent and host not in case.end.get("hindered", ())
-    if is_due and is_observed and any(late_in_best_case(case, ticks(restarts, surely=True), most)):
+    is_observed = not is_unobserved(case, host)
+    boots = list(slow_boots(case, host, deadline(case), _served_at(case, host)))
+    if is_due and any(late_in_best_case(case, ticks(restarts, surely=True), most, boots)):
         return frozenset([FAILED])
     answer = {INCONCLUSIVE}
     stretches = groupby(ticks(restarts, surely=False), lambda tick: tick.duty)

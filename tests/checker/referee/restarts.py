@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import pairwise
+from typing import NamedTuple
 
+from tests.checker.referee import cpu
 from tests.checker.referee.case import Case, Span
-from tests.checker.referee.faults import GRAY, Facts, periods
+from tests.checker.referee.faults import GRAY, Facts
 from tests.checker.referee.moments import Moment, has, lives, moments
 
 
@@ -21,18 +23,38 @@ def cut(some: Iterable[Moment], times: Iterable[float]) -> Iterator[Moment]:
 
 
 def head_starts(case: Case, host: str, deadline: float) -> Iterator[Span]:
-    """From each restart until one `deadline` is left of `boot_s`. Faults on the host and starvation use up nothing."""
-    starved = [period.may for period in periods(case) if period.host == host]
+    """From each restart until one `deadline` is left of `boot_s`. Faults on the host use up nothing."""
     for since, ended in lives(case, host) if case.boot > deadline else ():
         left, until = case.boot - deadline, since
         for moment in (moment for moment in moments(case) if since < moment.until and left > 0):
             length = moment.until - until
-            is_starved = any(begin <= until < end for begin, end in starved)
-            if not is_starved and not has(moment.may, host, "down", "paused", *GRAY):
+            if not has(moment.may, host, "down", "paused", *GRAY):
                 length = min(length, left)
                 left -= length
             until += length
         yield since, min(ended, until)
+
+
+class Boot(NamedTuple):
+    """A restarted server `lost` some of its head start to a shortage of CPU, and was still not ready in `overtime`."""
+
+    host: str
+    lost: float
+    overtime: Span
+
+
+def slow_boots(case: Case, host: str, deadline: float, ready_at: list[float]) -> Iterator[Boot]:
+    """The rule `cpu-during-boot`, given the times at which the host did what the guarantee asks for."""
+    for (since, until), (_, ended) in zip(head_starts(case, host, deadline), lives(case, host), strict=False):
+        during = [moment for moment in cut(moments(case), [since, until]) if since <= moment.since < until]
+        ready = min([ended, *(time for time in ready_at if time >= since)])
+        yield Boot(host, cpu.lost_time(case, frozenset([host]), during), (until, ready))
+
+
+def slow_rejoins(case: Case) -> Iterator[Boot]:
+    for host in case.roles:
+        rejoined_at = [moment.since for moment in moments(case) if _has_rejoined(case, moment.sure, host)]
+        yield from slow_boots(case, host, case.convergence, rejoined_at)
 
 
 def _has_rejoined(case: Case, facts: Facts, host: str) -> bool:

@@ -12,9 +12,10 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
+from tests.checker.referee import cpu
 from tests.checker.referee.answers import NOT_HELD, OPEN, VIOLATED, Answer, with_uncertainty
 from tests.checker.referee.case import LIFE, SECOND, Case, Op, Span, earliest, latest
-from tests.checker.referee.faults import GRAY, allowances, faults, periods, steps
+from tests.checker.referee.faults import GRAY, allowances, faults, steps
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.members import changes
 from tests.checker.referee.moments import Moment, certain, has, joined, leaders, majority, moments
@@ -35,8 +36,7 @@ def _proof(case: Case, span: Span) -> Answer:
     """What a finding counts as, given the time in which its cause must lie."""
     if case.run.get("speedup", 1) > 1 or is_unobserved(case):
         return with_uncertainty(VIOLATED)
-    busy = [period.may for period in periods(case)]
-    busy += [(op["time"] - op["value"]["span_ns"], op["time"]) for op in case.those("cpu-wait")]
+    busy = cpu.stalls(case, frozenset(case.roles))
     unheard = joined(m for m in moments(case) if any(has(m.may, host, "unheard") for host in case.voters))
     return NOT_HELD if _touches([*busy, *unheard], *span) or case.silent else VIOLATED
 
@@ -50,7 +50,6 @@ def _trouble(case: Case, *, surely: bool) -> list[Span]:
     """The times at which something may cost any number of leaders their role."""
     lasting = (*GRAY, "degraded", "names")
     spans = joined(m for m in moments(case) if m.members.changing or any(fact[0] in lasting for fact in m.may))
-    spans += [period.may for period in periods(case) if 2 * period.delay >= case.detection]
     spans += [(earliest(op), latest(op) + 1) for op in case.those("reconfigure", "child-exited")]
     for fault in (fault for fault in faults(case) if fault.effects or not fault.had_no_effect):
         value = fault.value
@@ -233,9 +232,7 @@ def _unprovoked(case: Case, *, surely: bool) -> list[Span]:
             provoked = loss.until
     if len(coincidences) >= max(3, len(losses) / 10):
         found += coincidences
-    return [
-        (loss.since - 2 * case.detection, loss.successor.began["time"] if loss.successor else inf) for loss in found
-    ]
+    return [(loss.since - case.convergence, loss.successor.began["time"] if loss.successor else inf) for loss in found]
 
 
 # Rejected writes

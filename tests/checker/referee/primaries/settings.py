@@ -83,6 +83,7 @@ def rewind(run: Run) -> Iterator[Finding]:
     """An old primary has diverged if its writes were lost, or if it still led when it was replaced."""
     if run.settings.get("rewinds") is False or not run.settings.get("rewind_setting"):
         return
+    deadline_s = max(run.deadline_s, run.bounds.get("boot_s", 15))
     for before, takeover in run.takeovers():
         host = before.primary
         has_diverged = host in takeover.leading or any(write.server == host for write in lost(run))
@@ -91,6 +92,6 @@ def rewind(run: Run) -> Iterator[Finding]:
             is_calm = moment.since >= since and moment.faults == Faults()
             return is_calm and bool(moment.leading) and host not in moment.leading
 
-        had_time = any(length_s(period) > run.deadline_s for period in periods(run, could_rejoin))
+        had_time = any(length_s(period) > deadline_s for period in periods(run, could_rejoin))
         if has_diverged and had_time and run.rejoined_at(host, takeover.since) == inf:
             yield Finding("not-rewound")
