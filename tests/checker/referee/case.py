@@ -97,7 +97,10 @@ class Case:
             some.sort(key=lambda op: times.get(op["index"], int(op["time"])))
         self.ops = [op for op in ops if not self.group or op["value"].get("group", self.group) == self.group]
         pairs = [(a, b) for a, b in combinations(clocked, 2) if a["process"] == b["process"]]
-        self.disordered = {a["process"] for a, b in pairs if a["host_time"] > b["host_time"]}
+        in_one_group = [
+            (a, b) for a, b in pairs if len({a["value"].get("group"), b["value"].get("group")} - {None}) < 2
+        ]
+        self.disordered = {a["process"] for a, b in in_one_group if a["host_time"] > b["host_time"]}
         """The hosts whose reports contradict their own clock."""
         self.is_misdated = any(earliest(a) > latest(b) for a, b in pairs)
         """Whether some report is wrong by more than its error."""

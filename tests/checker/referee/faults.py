@@ -182,8 +182,11 @@ def allowances(case: Case) -> Iterator[tuple[set[str], Span]]:
         for fact in fault.effects & effects_at(case, fault.until - 1)[1]:
             if fact[0] in ("name", "names"):
                 yield set(fact[1:]), (fault.until, fault.until + ns(seconds))
-        for host in fault.value.get("moved", ()):
-            yield {host}, (fault.until, fault.until + ns(times["cache_s"]))
+        returns = [op["time"] for op in fault.ops if op["type"] == "ok" and op["value"]["step"] != "start"]
+        if returns:
+            yield from (
+                ({host}, (returns[0], returns[0] + ns(times["cache_s"]))) for host in fault.value.get("moved", ())
+            )
 
 
 class Period(NamedTuple):

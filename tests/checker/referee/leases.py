@@ -13,7 +13,7 @@ from tests.checker.referee.case import SECOND, Case, Op, Span, earliest, latest,
 from tests.checker.referee.faults import GRAY, OF_LINKS, faults, periods, with_effect
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.moments import Moment, certain, drops, has, joined, leaders, moments, works
-from tests.checker.referee.waits import Tick, late_in_best_case, within
+from tests.checker.referee.waits import Tick, becomes_unreliable, late_in_best_case, within
 
 
 def _term(case: Case, name: str) -> int:
@@ -146,7 +146,7 @@ def mutual_exclusion(case: Case) -> Iterator[Answer | Finding]:
         span = new.begun, max(new.begun + 1, min(old.lasted, new.lasted))
         if new.begun < old.lasted and old.begun < new.lasted and span[1] - span[0] > _term(case, "tolerance_s"):
             answer = VIOLATED if case.run["lease"].get("strict") else _too_long(case, span, old.host, new.host)
-            is_unclear = turns or case.by_silence_of(old.host, new.host) != VIOLATED
+            is_unclear = turns or becomes_unreliable(case) or case.by_silence_of(old.host, new.host) != VIOLATED
             yield answer | UNCERTAIN if is_unclear else answer
             is_fenced = _is_fenced(case, old, new)
             if answer & HELD and not is_fenced:

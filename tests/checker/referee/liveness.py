@@ -27,6 +27,7 @@ from tests.checker.referee.restarts import moments_with_head_starts, slow_rejoin
 from tests.checker.referee.waits import (
     Tick,
     Wait,
+    becomes_unreliable,
     grown,
     late_in_best_case,
     late_in_worst_case,
@@ -275,6 +276,10 @@ def availability(case: Case) -> Iterator[Answer | Finding]:
     yield from forwarding(case)
 
 
+def _is_surely_reported(case: Case, wait: Wait) -> bool:
+    return _unless_witnessed(case, wait) == VIOLATED and not becomes_unreliable(case) and not with_effect(case, "data")
+
+
 def _not_serving(case: Case) -> Iterator[Answer | Finding]:
     acks, deadline = _acks(case), case.convergence + case.timeout
     if not any(op["f"] in ATTEMPTS for op in case.clients):
@@ -282,10 +287,11 @@ def _not_serving(case: Case) -> Iterator[Answer | Finding]:
     if not acks:
         yield NOT_VIOLATED
         return
+    maybe_reported = [span_of(wait) for wait in _proven(case)]  # `_unserved` leaves out those that surely are
     unclear = case.groups or any(fault.value.get("cuts_clients") for fault in faults(case))
     for wait in late_in_best_case(case, _unserved(case, BEST_CASE), deadline):
         yield from _under_known_limit(case, wait, "not-serving")
-        if unclear or _may_be_known_limit(case, wait):
+        if unclear or _may_be_known_limit(case, wait) or any(within(tick.moment, maybe_reported) for tick in wait):
             yield OPEN
         else:
             yield UNCERTAIN if _is_too_old(case, wait) else VIOLATED
@@ -294,7 +300,7 @@ def _not_serving(case: Case) -> Iterator[Answer | Finding]:
     for wait in (
         wait for reading in WORST_CASE for wait in late_in_worst_case(case, _unserved(case, reading), deadline)
     ):
-        if busy and not unclear:
+        if busy and not unclear and not any(within(tick.moment, maybe_reported) for tick in wait):
             yield _uncertain(case, wait)
         elif busy or any(wait[0].moment.since <= time <= wait[-1].moment.until for time in failures):
             yield _uncertain(case, wait) | HELD
@@ -312,7 +318,7 @@ def _not_serving(case: Case) -> Iterator[Answer | Finding]:
 def _unserved(case: Case, reading: str) -> Iterator[Tick]:
     restarts = [*_acks(case), *_handovers(case)]
     first = min(op["time"] for op in case.clients)
-    reported = [span_of(wait) for wait in _proven(case)]
+    reported = [span_of(wait) for wait in _proven(case) if _is_surely_reported(case, wait)]
     for moment, majority in _majorities(case, reading):
         due = majority if first <= moment.since < case.shutdown and not within(moment, reported) else None
         if due and reading == BEST_CASE:

@@ -7,8 +7,8 @@ from itertools import product
 from math import inf
 from typing import NamedTuple
 
-from tests.checker.referee.case import Case, Op, latest
-from tests.checker.referee.faults import effects_at
+from tests.checker.referee.case import Case, Op, earliest, latest
+from tests.checker.referee.faults import faults
 
 Hosts = frozenset[str]
 ROLE_AFTER = {"add-voter": "voter", "promote": "voter", "add-learner": "learner", "remove": "none"}
@@ -51,6 +51,7 @@ class Changes:
         """For each host, the start of its last process that joined."""
         self.removed: set[str] = set()
         self.running = set(filter(case.ran_before, case.roles))
+        self.exited: set[str] = set()
         self.disputed = False
         """Whether a server ever listed something that no change explains."""
         self.timeline = [(-inf, self._now())]
@@ -97,8 +98,10 @@ class Changes:
                     change["lists"][host] = _role_in(value, change["host"])
         elif op["f"] == "stopped":
             self.running.discard(host)
+            self.exited.add(host)
         elif op["f"] in ("started", "state"):
-            self.running.add(host)
+            if op["f"] == "started" or host not in self.exited:  # or else the state may be a late log line
+                self.running.add(host)
             if op["f"] == "started":
                 self.last_start[host] = op
             if value.get("role", "LOOKING") != "LOOKING" and value.get("phase", "broadcast") == "broadcast":
@@ -122,12 +125,20 @@ class Changes:
             self.undecided[name]["telling"] = True
             self.removed |= {host} if role == "none" else set()
 
+    def _died_silently(self, host: str, time: float) -> bool:
+        """Whether a fault holds the server down, and its host does not report that exit."""
+        exits = self.case.those("stopped", by=host)
+        return any(
+            not any(fault.since <= latest(op) and earliest(op) <= fault.until for op in exits)
+            for fault in faults(self.case)
+            if ("down", host) in fault.at(time)[0]
+        )
+
     def _decide(self, name: str, time: float) -> None:
         change = self.undecided[name]
         roles = self.roles | {change["host"]: change["role"]}
         listing = {host for host, role in change["lists"].items() if role == change["role"]}
-        effects = effects_at(self.case, time)[0]
-        awaited = {host for host in self.running - self._removed() - listing if ("down", host) not in effects}
+        awaited = {host for host in self.running - self._removed() - listing if not self._died_silently(host, time)}
         own = {change["host"]}
         after = [old | own if change["role"] == "voter" else old - own for old in self._now().configurations]
         after = [voters - (self._removed() - listing) for voters in after]

@@ -107,7 +107,7 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
         facts: set[Fact] = {("absent", host), ("stopped" if f == "stopped" else "boots", host), *crashed}
         if f == "state":
             facts = set(_state(host, op["value"]))
-        elif f == "stopped" and not _is_explained(case, host, op):
+        elif (f == "stopped" or (has_old_process and not stopped)) and not _is_explained(case, host, op):
             facts.add(("crashed", host))
         if op["process"] == host:  # the host's earlier reports cannot have happened after this one
             for n in own:
@@ -130,7 +130,7 @@ def _stand_ins(case: Case, host: str) -> Iterator[tuple[int, str]]:
 
 def _is_explained(case: Case, host: str, stop: Op) -> bool:
     return any(
-        has(fault.at(time)[1], host, "down", "disk", "data", "name")
+        has(fault.at(time)[1] & effects_at(case, time)[1], host, "down", "disk", "data", "name")
         for fault in faults(case)
         for time in (earliest(stop), fault.since, latest(stop))
         if fault.verified and earliest(stop) <= time <= latest(stop)

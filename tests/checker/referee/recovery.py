@@ -120,12 +120,12 @@ def catch_up(case: Case) -> Iterator[Answer | Finding]:
     answered = {op["server"] for _, op in values.final_reads(case)}
     for host in case.roles if answered else ():
         reads = [op for op in case.clients if op["f"] in ("read", "read-all") and op.get("server") == host]
-        for series in _backlogs(case, host):
+        for series, has_ended in _backlogs(case, host):
             answers = [op["index"] for _, op in series]
             if any(op["type"] == "ok" and op["index"] <= max(answers) for op in reads):
                 has_read = any(op["type"] == "ok" and op["index"] <= min(answers) for op in reads)
                 is_due = has_read and (not case.run.get("leader_reads") or len(answered) > 1)
-                yield from _backlog(case, host, series, is_due=is_due)
+                yield from _backlog(case, host, series, is_due=is_due, has_ended=has_ended)
 
 
 def _is_miss(case: Case, invoke: Op, op: Op) -> bool:
@@ -148,8 +148,9 @@ def _found_at(case: Case, op: Op) -> float:
     return float(values.commits(case)[op["value"][1]]["time"]) if has_found else -inf
 
 
-def _backlogs(case: Case, host: str) -> Iterator[list[Call]]:
-    """The misses from the first one until the host shows a value that was current then, or until the next fault."""
+def _backlogs(case: Case, host: str) -> Iterator[tuple[list[Call], bool]]:
+    """The misses from the first one until the host shows a value that was current then, and whether it did."""
+    # A fault ends a series, too.
     calls = [(i, op) for i, op in case.calls("read", "read-all", "connect") if i and i.get("server") == host]
     calls.sort(key=lambda call: call[0]["time"])
     for span in healed(case) if any(_is_miss(case, *call) for call in calls) else ():
@@ -158,7 +159,7 @@ def _backlogs(case: Case, host: str) -> Iterator[list[Call]]:
         for invoke, op in (call for call in calls if is_in(call[0]["time"], [span])):
             if not _is_miss(case, invoke, op):
                 if series and (_found_at(case, op) >= current > -inf or (invoke, op) in values.final_reads(case)):
-                    yield series
+                    yield series, True
                     series = []
             elif is_in(invoke["time"], serving(case, host, surely=False)):
                 if not series:
@@ -166,7 +167,7 @@ def _backlogs(case: Case, host: str) -> Iterator[list[Call]]:
                     current = max((time for time in times if time <= invoke["time"]), default=0)
                 series.append((invoke, op))
         if series:
-            yield series
+            yield series, False
 
 
 def _progress(case: Case, host: str, series: list[Call]) -> Iterator[float]:
@@ -192,7 +193,7 @@ def _progress(case: Case, host: str, series: list[Call]) -> Iterator[float]:
             yield op["time"]
 
 
-def _backlog(case: Case, host: str, series: list[Call], *, is_due: bool) -> Iterator[Answer | Finding]:
+def _backlog(case: Case, host: str, series: list[Call], *, is_due: bool, has_ended: bool) -> Iterator[Answer | Finding]:
     spans: list[Span] = [(invoke["time"], op["time"]) for invoke, op in series]
     finals = [call for outcome in ("ok", "info", "fail") for call in values.final_reads(case, outcome)]
     patience = 2 * case.timeout if "client_timeout_s" in case.run else inf  # or else the client itself has stalled
@@ -205,7 +206,7 @@ def _backlog(case: Case, host: str, series: list[Call], *, is_due: bool) -> Iter
     yield Finding(answer, ("not-caught-up",))
     last = max((call for call in finals if call[1]["server"] == host), key=lambda c: c[1]["index"], default=None)
     later = [i for i, op in values.final_reads(case) if op["server"] == host and i["time"] > series[-1][0]["time"]]
-    if last and last in series and not later:
+    if last and last in series and not later and not has_ended:
         is_sure = is_due and is_in(last[0]["time"], serving(case, host, surely=True)) and last[0]["time"] < case.horizon
         yield UNCERTAIN if is_sure else NOT_VIOLATED
 

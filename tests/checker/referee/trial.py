@@ -14,8 +14,8 @@ from tests.checker.referee.answers import HELD, NOT_VIOLATED, OPEN, UNCERTAIN, V
 from tests.checker.referee.case import Case, read
 from tests.checker.referee.faults import faults, with_effect
 from tests.checker.referee.levels import Finding
-from tests.checker.referee.members import changes
 from tests.checker.referee.primaries.trial import primary_answers
+from tests.checker.referee.waits import becomes_unreliable
 
 Check = Callable[[Case], Iterable[Answer | Finding]]
 CHECKS: dict[str, Check] = {
@@ -119,10 +119,7 @@ def _weakened(case: Case, name: str, answer: Answer) -> Answer:
         return answer | NOT_VIOLATED
     if case.run.get("speedup", 1) > 1 and name in ("mutual-exclusion", "lease-expiry"):
         return with_uncertainty(answer)
-    from_some_time = (
-        "disturbed" in case.end or changes(case).disputed or any("forgets" in f.value for f in faults(case))
-    )
-    return answer | UNCERTAIN if answer & VIOLATED and from_some_time else answer
+    return answer | UNCERTAIN if answer & VIOLATED and becomes_unreliable(case) else answer
 
 
 def _tested_for_fail_on(case: Case) -> Answer:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from tests.checker.referee import cpu
 from tests.checker.referee.case import SECOND, Case, Span, ns
-from tests.checker.referee.faults import allowances, steps
+from tests.checker.referee.faults import allowances, faults, steps
 from tests.checker.referee.members import Hosts, changes
 from tests.checker.referee.moments import Moment
 from tests.checker.referee.restarts import Boot
@@ -59,6 +59,11 @@ def is_unobserved(case: Case, *hosts: str) -> bool:
     """Whether the history is too unreliable to prove that these hosts missed a deadline."""
     contenders = {*hosts, *case.hosts("candidate")}.union(*(members.voters for _, members in changes(case).timeline))
     return not contenders.isdisjoint([*case.silent, *case.end.get("hindered", ())])
+
+
+def becomes_unreliable(case: Case) -> bool:
+    """Whether the history proves nothing from some time on. The referee does not know from when."""
+    return "disturbed" in case.end or changes(case).disputed or any("forgets" in f.value for f in faults(case))
 
 
 def late_in_best_case(
