@@ -521,7 +521,9 @@ def _fast_misses(table: Table, results: dict[str, Result]) -> list[ViolationReco
 
 def _hidden_by_unverified_faults(table: Table) -> list[Reason]:
     """Returns a reason if a run that seems to pass would fail without the faults that no host ever confirmed."""
-    unverified = {fault.name: fault.f for fault in table.faults if fault.effects and not fault.started}
+    unverified = {
+        fault.name: fault.f for fault in table.faults if not fault.started and (fault.effects or fault.pending("fail"))
+    }
     if not unverified:
         return []
     without = tabulate(table.record, table.run, ignored_faults=unverified)

@@ -208,7 +208,9 @@ def following(table: Table, host: str, primary: str) -> Intervals:
 def _as_replica(table: Table, settings: Replication, host: str, primary: str) -> dict[str, Intervals]:
     """Returns when `host` is `caught-up` and when it is a `standby`, under those keys, as a replica of `primary`."""
     follows, away = following(table, host, primary), lost(table, primary)
-    impaired = table.when(*IMPAIRING, of=host).may
+    # Like `follows`, an absence is taken as recorded. Otherwise a clock error could make a due failover optional.
+    faulted = table.when(*(kind for kind in IMPAIRING if kind != "absent"), of=host).may
+    impaired = faulted | table.when("absent", of=host).recorded
     watchers = frozenset(() if settings.holds_lock else table.run.coordinators) - {primary}
     restarts = [span for watcher in watchers for span in table.when("down", "paused", of=watcher).may]
     setbacks = impaired | Intervals((until, until + 1) for _, until in restarts if until < FOREVER)

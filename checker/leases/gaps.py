@@ -197,7 +197,8 @@ RULES = (
         label="for candidates to boot or retry",
         when="Every healthy candidate is within `boot_s` of its start, or is backing off. A backoff lasts as long as "
         "the partition or the lock service's outage did, up to 2 minutes. A longer TCP backoff that a host measured is "
-        "an uncertainty, and so is a restart of a candidate that could have taken over.",
+        "an uncertainty, and so is a restart of a candidate whose last process could have taken over "
+        "throughout its life.",
         allowance=lambda table, gap: _not_ready(table, gap, "sure"),
         uncertainty=lambda table, gap: _not_ready(table, gap, "may"),
         reason=_why_not_ready,

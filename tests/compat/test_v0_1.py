@@ -79,7 +79,7 @@ def violations(verdict: dict[str, Any]) -> set[tuple[int, tuple[int, ...]]]:
 
     One of liveness is compared by its time: it now begins and ends with other ops than in 0.1.
     """
-    found = set()
+    found: set[tuple[int, tuple[int, ...]]] = set()
     for name, result in verdict["results"].items():
         for violation in result["violations"] if name not in ("votes", "stored") else ():
             if name in ("best-history", "leader-history", "durability"):  # final reads now share a violation

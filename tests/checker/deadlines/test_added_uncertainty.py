@@ -130,3 +130,8 @@ def test_an_uncertainty_never_turns_a_failure_into_a_pass(
     results = dict(outcomes(histories(), tmp_path))
     assert [case for case, outcome in results.items() if outcome in ("passed", "warnings")] == []
     assert Counter(results.values())["inconclusive"] >= 5, "the uncertainties must be large enough to matter"
+
+
+@pytest.mark.parametrize("name", ["replica-with-a-clock-error", "failover-undone-beside-a-failed-step"])
+def test_a_history_that_once_passed_thanks_to_an_uncertainty(name: str) -> None:
+    assert check(ROOT / f"tests/checker/recorded/{name}.jsonl.gz").valid is not True
