@@ -199,11 +199,6 @@ class Findings:
         finding.level = "statistic"
         self._list(finding)
 
-    def add_unproven(self, finding: ViolationRecord, uncertainty: Reason) -> None:
-        """Records a finding from `new` that cannot be proved, for the given reason."""
-        self._set_level(finding, is_ruled_out=self._result.checked)
-        self._add_unproven(finding, uncertainty)
-
     def undecided(self, reasons: list[Reason], *kinds: ViolationType) -> list[Reason]:
         """Returns `reasons` unchanged. They say why it is unknown whether a finding of one of `kinds` happened.
 

@@ -161,14 +161,6 @@ def limit_of(fault: Mapping[str, Any]) -> KnownLimit:
     return KnownLimit(fault["f"], fault["role"], fault.get("shape", ""), fault.get("port"))
 
 
-def name_limit(outage: ViolationRecord) -> str:
-    """Names the known limit that covers an outage, such as "partition (deaf) on the leader"."""
-    limit = limit_of(outage.faults[0])
-    details = ", ".join(filter(None, [limit.shape, f"port {limit.port}" if limit.port else ""]))
-    fault_type = f"{limit.type} ({details})" if details else limit.type
-    return f"{fault_type} on {'the' if limit.role == 'leader' else 'a'} {limit.role}"
-
-
 def to_toml(limit: KnownLimit) -> str:
     """Formats a known limit as an inline TOML table, for `known_limits` in a plan or a system file."""
     # Not `to_builtins`, which would write the history's key `kind`.

@@ -162,7 +162,7 @@ class Result(msgspec.Struct):
     dns_outages: list[ViolationRecord] = []
     """The outages during DNS faults. `Verdict.dns_outages` has them without duplicates."""
     gaps: list[GapRecord] = []
-    """The sums for the worst gap, the longest gap, and each gap that is longer than its deadline. Worst first."""
+    """The sums for the worst gap, the longest gaps, and each gap that is longer than its deadline. Worst first."""
     settings: list[SettingResult] = []
     """For the `settings` guarantee, the outcome of each setting. `results.json` lists them at its top level."""
 

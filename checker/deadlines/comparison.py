@@ -23,6 +23,9 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.gap_record import GapOutcome, GapRecord, GapTerm
 from onethrone.checker.results import Reason, format_duration, seconds
 
+LONGEST_MAX = 5
+"""How many of its longest gaps a comparison records, even if they were harmless."""
+
 
 def compare(table: Table, gaps: Iterable[Gap]) -> GapComparison:
     """Compares raw gaps with their deadlines. Time after `table.checked_until` is left out."""
@@ -199,7 +202,7 @@ def _split_terms(gap: Gap, piece: Gap, splits: list[_Match]) -> Iterator[GapTerm
     for side, since, until, edge in sides:
         if others := rest.within(since, until):
             split = max((one for one in splits if one.times.touches(edge, edge)), key=lambda one: one.times.length_ns)
-            label = f"{side} the timer restarted ({split.rule.name})"
+            label = f"{side} the timer restarted at {seconds(edge):.1f} s ({split.rule.name})"
             # These pieces are compared separately, so they have no spans to shade as allowed.
             yield GapTerm(split.rule.name, label, others.length_ns, [], split.is_uncertainty)
 
@@ -247,15 +250,15 @@ class GapComparison:
         return seconds(max([0, *certain_ns, *(piece.record().counted_ns for piece, _ in self.unclear)]))
 
     def records(self) -> list[GapRecord]:
-        """Returns the sums for the worst gap, the longest gap, and each gap that is longer than its deadline."""
+        """Returns the sums for the worst gap, the longest gaps, and each gap that is longer than its deadline."""
         pieces = [*sorted(self.met, key=_share_of_deadline), *(piece for piece, _ in self.unclear)]
         pieces += sorted(self.missed, key=_share_of_deadline)
         worst_pieces = {piece.whole: piece for piece in pieces}
-        longest = max(worst_pieces, key=lambda gap: gap.until - gap.since, default=None)
+        longest = sorted(worst_pieces, key=lambda gap: gap.since - gap.until)[:LONGEST_MAX]
         return [
             piece.record()
             for gap, piece in worst_pieces.items()
-            if piece is pieces[-1] or gap is longest or gap.until - gap.since > gap.deadline_ns
+            if piece is pieces[-1] or gap in longest or gap.until - gap.since > gap.deadline_ns
         ]
 
     def reasons(self, predicate: str, subject: str | None = None) -> list[Reason]:

@@ -333,7 +333,7 @@ def _check_slow_reconnects(table: Table, findings: Findings, advice_on_guess: st
     """
     leader, label = table.run.words.leader, "in which the application could not write"
     for since, until in writes.waits_of_application(table):
-        if until - since <= table.run.convergence_ns:  # there is one span for each write
+        if until - since <= min(writes.GAP_NS, table.run.convergence_ns):  # there is one span for each write
             continue
         waits = compare(table, [SlowProxyGap(frozenset(), since, until, table.run.convergence_ns, label=label)])
         if not findings.add_sums(waits).overdue:

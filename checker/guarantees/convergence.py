@@ -55,7 +55,7 @@ RECOVERY_PHASES: Final = {
 }
 """The two phases that end a run, each with the reason to give if no convergence was seen in it."""
 PERIOD_LABELS: Final = {
-    "reached_deadline": "periods that reached the deadline",
+    "reached_deadline": "periods that lasted a whole deadline",
     "short_with_leader": "shorter periods that had a leader",
     "short": "shorter periods that ended without a leader",
 }
