@@ -1,7 +1,7 @@
 """Turns the lost writes of one account in the ledger into a finding, in the same words for every writer.
 
     the final read on n1 is missing 37 of 530 acknowledged writes: 201-237. They were acknowledged from 31.2 s to
-    38.3 s, and then lost by the cluster
+    38.3 s
 
 A finding covers all proven losses of its writer, so its count is the ledger's.
 """
@@ -25,9 +25,9 @@ RANGES_MAX: Final = 5
 
 
 def new_finding(
-    findings: Findings, account: Account, lost: Sequence[Write], place: str, proof: Iterable[Op], time: int
+    findings: Findings, account: Account, lost: Sequence[Write], opening: str, proof: Iterable[Op], time: int
 ) -> ViolationRecord:
-    """Returns a finding that says how many writes are missing from `place`, and when they were acknowledged."""
+    """Returns a finding that counts and dates lost writes, after an `opening` such as "the final list is missing"."""
     acknowledged = [write for write in lost if write.is_acknowledged]
     only_read = len(lost) - len(acknowledged)
     finding = findings.new(
@@ -45,19 +45,20 @@ def new_finding(
     if only_read:
         counts.append(f"{plural(only_read, f'unacknowledged {account.noun}')} that clients had read")
     values = list_values([write.value for write in lost])
-    finding.message = f"{place} is missing {' and '.join(counts)}: {values}. {_describe_times(acknowledged or lost)}"
+    finding.message = f"{opening} {' and '.join(counts)}: {values}. {_describe_times(lost)}"
     finding.causes = sorted({write.cause for write in lost})
-    if finding.causes == [ledger.CLUSTER] and all(write.fate == "lost" for write in lost):
-        finding.message += ", and then lost by the cluster"
     return finding
 
 
-def _describe_times(writes: Sequence[Write]) -> str:
-    """Returns a sentence, without a period, on when the first and the last of these writes were answered."""
+def _describe_times(lost: Sequence[Write]) -> str:
+    """Returns a sentence, without a period, on when the writes were acknowledged, or read if none of them was."""
+    writes = [write for write in lost if write.is_acknowledged] or lost
     times_s = [write.answer.time / 1e9 for write in writes]
     first, last = f"{min(times_s):.1f} s", f"{max(times_s):.1f} s"
     verb = "acknowledged" if writes[0].is_acknowledged else "first read"
     when = f"at {first}" if first == last else f"from {first} to {last}"
+    if len(writes) < len(lost):
+        return f"Of these, {plural(len(writes), 'was', 'were')} {verb} {when}"
     return f"{'It was' if len(writes) == 1 else 'They were'} {verb} {when}"
 
 

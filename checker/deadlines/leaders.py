@@ -180,7 +180,7 @@ RULES = (
         name="restarted-member",
         applies_to=ElectionGap,
         effect="splits",
-        label="while only a restarted member was missing",
+        label="of a restarted member's head start",
         when="A leader has a quorum, and each member that does not follow it is still in its "
         "[head start](#convergence) after a restart.",
         allowance=lambda table, gap: lasting(table, gap.faults, "sure"),

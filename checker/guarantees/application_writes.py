@@ -100,7 +100,8 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Fi
         return
     name, lost_by = account.writer, account.counts.lost_by
     proof = [listed.answer, *(op for write in (lost[0], lost[-1]) for op in (write.request, write.answer))]
-    finding = lost_writes.new_finding(findings, account, lost, f"the final list of {name}", proof, lost[0].answer.time)
+    opening = f"the final list of {name} is missing"
+    finding = lost_writes.new_finding(findings, account, lost, opening, proof, lost[0].answer.time)
     finding.application, finding.advice = name, _advice(table, account, listed)
     finding.spans = _spans([Attempt(write.request, write.answer) for write in lost])
     finding.numbers |= {f"lost_by_{cause}": count for cause, count in lost_by.items()}

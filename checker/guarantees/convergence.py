@@ -297,7 +297,9 @@ def _report_stragglers(table: Table, findings: Findings, leader: str, wait: GapP
     since = min(wait.since, max(agreed_at, min((start for start, _ in restarted), default=wait.since)))
     duration_s = seconds(wait.until - since)
     length = format_duration(duration_s)
-    deadline = f"deadline {seconds(wait.deadline_ns + wait.since - since)} s"
+    deadline = wait.describe_deadline()
+    if since < wait.since:
+        deadline += f", counted from {wait.since / 1e9:.1f} s"
     edges = table.ops_around(since, wait.until)
     is_restart = len(restarted) == len(hosts)
     message = (

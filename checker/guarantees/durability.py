@@ -98,14 +98,15 @@ def _add_loss(table: Table, findings: Findings, losses: Sequence[LostValues]) ->
     lost = [write for write in account.writes if write.value in missing]
     reads = [loss.read for loss in losses]
     servers = sorted({str(read.server) for read in reads})
-    place = f"the final read on {join_with_and(servers)}"
+    opening = f"the final read on {join_with_and(servers)} is missing"
     if len(servers) > 1 and any(len(loss.values) < len(missing) for loss in losses):
-        place = f"the final read on at least one of {join_with_and(servers)}"
-    finding = lost_writes.new_finding(findings, account, lost, place, reads, reads[0].time)
+        opening = f"the final reads on {join_with_and(servers)} are missing a total of"
+    finding = lost_writes.new_finding(findings, account, lost, opening, reads, reads[0].time)
     windows = ledger.windows([one for one in lost if one.is_acknowledged] or lost, 2 * table.run.client_timeout_ns)
     finding.servers, finding.spans = servers, [ledger.span_of(window) for window in windows]
     if _has_diverged(table, missing):
         finding.numbers["diverged"] = 1
+        finding.message += ". The servers diverged"
     is_tolerated = False
     if table.run.replication:
         _describe_longest_window(table, finding, windows)

@@ -108,7 +108,7 @@ def _report_losses(table: Table, findings: Findings, losses: Sequence[ListLoss])
     answers = {index for loss in losses for index in loss.answers}
     lost = [write for write in account.writes if write.answer.index in answers]
     place = f"the last version of {f'list {first.key}' if len(losses) == 1 else plural(len(losses), 'list')}"
-    finding = lost_writes.new_finding(findings, account, lost, place, first.proof, first.time)
+    finding = lost_writes.new_finding(findings, account, lost, f"{place} is missing", first.proof, first.time)
     finding.servers = [first.worst.last_list.server]
     finding.numbers |= {"key": first.key, "value": first.worst.appends[0].value}
     findings.append(finding, lost_appends.RESTS_ON, None if first.worst.is_proven else MAY_BE_STALE, first.causes)
@@ -309,7 +309,7 @@ REORDERED_APPEND = ViolationType(
     code="reordered-append",
     severity="critical",
     title="an append was ordered before an operation that had already finished",
-    impact=_in_lists("Writes were applied out of order in {lists}"),
+    impact=_in_lists("Writes were skipped or applied out of order in {lists}"),
     rank=64,
 )
 

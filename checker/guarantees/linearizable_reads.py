@@ -169,7 +169,10 @@ def _stale_reads(of: Phrases) -> str:
     reads = sum(int(violation.numbers.get("reads", 0)) for violation in of.violations)
     age_s = max(violation.numbers.get("age_s", 0) for violation in of.violations)
     who = f"Deposed {of.words.leader} {of.servers}" if deposed else of.servers
-    return f"{who} served {plural(reads, 'stale read')}, {_missing_writes(reads, age_s)}"
+    text = f"{who} served {plural(reads, 'stale read')}, {_missing_writes(reads, age_s)}"
+    if left_out := of.result.stats.get("of_lost_values"):
+        text += f" (not counting {plural(left_out, 'read')} of lost writes)"
+    return text
 
 
 def _staleness(violation: ViolationRecord) -> tuple[float, ...]:

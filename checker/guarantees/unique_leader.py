@@ -42,7 +42,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, format_duration, seconds
-from onethrone.checker.wording import GuaranteeSummary
+from onethrone.checker.wording import GuaranteeSummary, Phrases
 
 UNNAMED_MAX_NS = 2_000_000_000
 """A leadership without any epoch is ignored if it is shorter than this, just as polling could have missed it."""
@@ -328,12 +328,21 @@ def _held(summary: GuaranteeSummary) -> str:
     return f"{plural(epochs, words.epoch)} had one {words.leader}{'' if epochs == 1 else ' each'}"
 
 
+def _two_leaders(of: Phrases) -> str:
+    """Describes the impact of `two-leaders`. Each violation names only a pair, but an epoch may have had more."""
+    leaders = defaultdict(set)
+    for violation in of.violations:
+        leaders[violation.group, violation.numbers.get("epoch")].update(violation.servers)
+    count = "Two or more" if any(len(hosts) > 2 for hosts in leaders.values()) else "Two"
+    return f"{count} {of.words.leaders}{of.in_epochs}"
+
+
 TWO_LEADERS = ViolationType(
     code="two-leaders",
     requires=Requirement(lambda _, result: result.stats.get("epochs"), "no leader reported an epoch"),
     severity="critical",
     title="two leaders were elected in the same epoch",
-    impact=lambda of: f"Two {of.words.leaders}{of.in_epochs}",
+    impact=_two_leaders,
     headline="{cluster} had {impact}",
     rank=50,
     data_fault_rule="second leader",

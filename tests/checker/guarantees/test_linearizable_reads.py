@@ -131,7 +131,7 @@ def test_a_lost_value_does_not_hide_a_stale_read_of_another(tmp_path: Path) -> N
     lose_5(builder)
     assert [impact.text for impact in builder.check(tmp_path).impact] == [
         "Lost 1 of 4 acknowledged writes.",
-        "n1 served 1 stale read, missing a write 3.3 s old.",
+        "n1 served 1 stale read, missing a write 3.3 s old (not counting 4 reads of lost writes).",
     ]
 
 

@@ -83,6 +83,9 @@ def test_a_late_follower_is_named(follows_at: int | None, length: str, tmp_path:
     verdict = finish(builder).check(tmp_path)
     assert outcome(verdict) == [("not-following", "n1")]
     assert f"n1 did not rejoin for {length} after a restart" in verdict.headline
+    gap = verdict.violations[0].gap
+    assert gap
+    assert f"(deadline {gap.extended_deadline_ns / 1e9} s, counted from " in verdict.violations[0].message
     assert "`boot_s` (now 60 s)" in verdict.violations[0].advice
     assert "Last known roles: n1 has no leader" in str(explanation_of(builder.ops, verdict))
 
