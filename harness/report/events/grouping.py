@@ -24,8 +24,8 @@ LINES_MAX = 12
 """Maximum number of lines, so that they fit on the first screen of a report."""
 REPEATS_MAX = 2
 """Further repetitions of an event get a line of their own only after all other events."""
-TOGETHER_NS = 500_000_000
-"""Events that are at most this far apart can be told as one."""
+TOGETHER_NS = 100_000_000
+"""Events that are at most this far apart can be told as one, with the time of the first."""
 
 _NUMBERS = {3: "three", 4: "four", 5: "five", 6: "six", 7: "seven", 8: "eight", 9: "nine"}
 _PLURAL_VERBS = {"is": "are", "has": "have", "was": "were", "goes": "go"}

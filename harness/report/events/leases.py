@@ -54,11 +54,12 @@ def _work(leadership: LeaseLeadership, starts: list[int], timeline: Timeline) ->
         return RunEvent(time, text, "role change", (host,), (op,), is_predicate=True, is_major=True, role=role)
 
     start = f"starts working as leader{token}"
-    for span, following in zip_longest(leadership.spans, leadership.spans[1:]):
+    for span in leadership.spans:
         yield change(span.since, span.op, start, "works as leader")
         start = f"resumes work as leader{token}, without announcing a new lease"
-        if following:
-            end = f"is last seen working as leader before a break of {duration(following.since - span.until)}"
+        following = bisect(starts, span.until)
+        if following < len(starts):
+            end = f"is last seen working as leader before a break of {duration(starts[following] - span.until)}"
         elif span.until >= run_ends_at:
             end = "is still working as leader as the run ends"
         else:
@@ -66,9 +67,7 @@ def _work(leadership: LeaseLeadership, starts: list[int], timeline: Timeline) ->
         yield change(span.until, span.last_op, end, "")
         # Only a silence shows that the work has ended. Until then, the next report may still be on its way.
         silent_at = span.until + silence_ns
-        if not timeline.between(host, span.until, silent_at) and bisect(starts, span.until) == bisect(
-            starts, silent_at
-        ):
+        if not timeline.between(host, span.until, silent_at) and following == bisect(starts, silent_at):
             yield change(silent_at, span.last_op, "", "is not working as leader")
 
 

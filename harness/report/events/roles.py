@@ -107,6 +107,10 @@ def _role(state: ServerTransition, timeline: Timeline, leadership: Leadership | 
 
 def _follower_role(state: ServerTransition, timeline: Timeline) -> str:
     """Returns the role of a follower or an observer as a predicate, with its leader if it names one."""
+    vote = state.granted
+    if state.leader is None and timeline.run and vote and isinstance(vote.to, int):
+        # A logged vote is recorded as FOLLOWING without a leader, even a candidate's vote for itself.
+        return f"has voted for {timeline.run.host(vote.to)} in {timeline.words.epoch} {vote.epoch}"
     if state.leader is None or timeline.run is None:
         return f"has the role of {timeline.words.follower if state.role == 'FOLLOWING' else 'observer'}"
     leader = timeline.run.host(state.leader)

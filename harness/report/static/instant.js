@@ -147,14 +147,15 @@ const describeMajority = (t, cluster) => {
   const lack = hasCoordinators
     ? 'No server is known to be both safe to promote and connected to enough coordinators'
     : 'No majority is known to be healthy and connected';
-  if (!cluster.majority) return `${lack}, so no ${run.words.leader} is required.`;
+  if (!cluster.majority) return `${lack}, or a gray failure is active.`;
   const isSound = (lane) => !isDown(lane, t, cluster) && !describeLinks(lane, cluster);
   const isWhole = run.lanes.every((lane) =>
     isService(lane) ? isSound(lane) : isInMajority(lane, cluster) || isOutside(lane, t),
   );
   if (isWhole) return `All ${run.membership ? 'members' : 'servers'} are up and connected.`;
-  const healthy = hasCoordinators ? 'Healthy and connected to the coordinators' : 'A majority is up and connected';
-  return `${healthy}: ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
+  // With coordinators, the majority leaves out a healthy replica that cannot reach the primary.
+  const healthy = hasCoordinators ? 'The healthy servers include' : 'A majority is up and connected:';
+  return `${healthy} ${cluster.majority.map((h) => run.lanes[h].host.name).join(', ')}.`;
 };
 
 /* Returns a sentence about leaders of an earlier epoch, or ''. They are not a violation, but would confuse the

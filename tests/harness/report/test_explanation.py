@@ -191,6 +191,62 @@ def test_a_lost_write_says_which_servers_have_it(on_n2: list[list[int]], where: 
     assert explanation.context.startswith("No fault was active.")
 
 
+@pytest.mark.parametrize(
+    ("on_n1", "on_n2", "start", "end"),
+    [
+        ([], [], "The final read on n1 and n2 is missing 2 of 2", "They were acknowledged from 1.0 s to 2.0 s."),
+        ([], [[1, 2]], "The final read on n1 is missing 2 of 2", "2.0 s. The servers diverged."),
+        ([[1, 1]], [[2, 2]], "The final reads on n1 and n2 are missing a total of 2 of 2", "The servers diverged."),
+    ],
+)
+def test_writes_that_a_server_still_has_are_told_as_divergence(
+    on_n1: list[list[int]], on_n2: list[list[int]], start: str, end: str, tmp_path: Path
+) -> None:
+    history = led()
+    history.create(1, at=1)
+    history.create(2, at=2)
+    history.phase("everyone", at=5)
+    history.read_all("n1", on_n1, at=6)
+    history.read_all("n2", on_n2, at=7)
+    why = told(history.write(tmp_path / "history.jsonl"), "durability").why
+    assert why.startswith(start)
+    assert why.endswith(end)
+
+
+def test_a_lost_write_that_was_only_read_is_not_called_acknowledged(tmp_path: Path) -> None:
+    history = led()
+    history.create(1, at=1)
+    history.create(2, at=2, type="info")
+    history.read(2, "n1", at=3, found=True)
+    history.phase("everyone", at=5)
+    history.read_all("n1", [], at=6)
+    why = told(history.write(tmp_path / "history.jsonl"), "durability").why
+    assert why.endswith("1-2. Of these, 1 was acknowledged at 1.0 s.")
+
+
+@pytest.mark.parametrize(("hosts", "text"), [(["n1"], "Two leaders"), (["n1", "n2"], "Two or more leaders")])
+def test_three_leaders_of_one_epoch_are_not_called_two(hosts: list[str], text: str, tmp_path: Path) -> None:
+    history = led()
+    for host in hosts:
+        history.lead(host, epoch=1, at=2)
+    assert f"{text} in epoch 1." in [impact.text for impact in history.check(tmp_path).impact]
+
+
+@pytest.mark.parametrize(("at", "is_shared"), [(2.05, True), (2.3, False)])
+def test_servers_share_a_line_only_if_its_time_fits_both(at: float, is_shared: bool) -> None:
+    history = led()
+    history.state("n1", at=2)
+    history.state("n2", at=at)
+    assert ("n1 and n2 have no leader" in str(between(history, 1, 3))) is is_shared
+
+
+@pytest.mark.parametrize(("leader", "text"), [(None, "n1 has voted for n1 in epoch 2."), (2, "n1 follows n2.")])
+def test_a_candidate_is_not_called_a_follower(leader: int | None, text: str) -> None:
+    history = led()
+    history.add("n1", "info", "state", {"role": "FOLLOWING", "leader": leader, "granted": {"epoch": 2, "to": 1}}, at=2)
+    assert [line.text for line in between(history, 1, 3).lines] == [text]
+
+
 @pytest.mark.parametrize("epoch", [0, 1])
 def test_an_epoch_that_a_restart_lowered_is_an_event(epoch: int) -> None:
     history = led()
