@@ -48,6 +48,15 @@ def where(periods: Periods, test: Callable[[HealthyMajority], object] = bool) ->
     return Intervals((since, until) for since, until, majority in periods if majority and test(majority))
 
 
+def _explained_changes(table: Table, gap: MajorityGap) -> Intervals:
+    """Returns the instants at which the expected majority changed, unless the real one certainly did not.
+
+    A server that crashes while it boots joins only the expected majority, and that must not restart the timer.
+    """
+    steady = Intervals((since + 1, until) for since, until, majority in gap.certain(table) if majority)
+    return instants(since for since, _, _ in gap.expected(table) if since not in steady)
+
+
 def _unrated_gray_failures(table: Table, gap: MajorityGap) -> Intervals:
     if table.run.known_limits is not None:
         return Intervals()
@@ -73,7 +82,7 @@ RULES = (
         when="A server joins or leaves the healthy majority, or a gray failure begins, changes or ends. A change is an "
         "uncertainty if a crash or a pending membership change causes it, or if it repeats briefly under the same "
         "faults.",
-        allowance=lambda table, gap: instants(since for since, _, _ in gap.expected(table)),
+        allowance=_explained_changes,
         uncertainty=lambda table, gap: instants(since for since, _, _ in gap.certain(table)),
     ),
     GapRule(

@@ -77,7 +77,7 @@ class RecordedFault:
         healed: For each host that undid the fault on its own, when the fault was certainly gone from that host.
     """
 
-    def __init__(self, ops: list[Op], run: RunOp, reports: list[Op]) -> None:
+    def __init__(self, ops: list[Op], run: RunOp, reports: list[Op], margin_ns: int = 0) -> None:
         self._run = run
         self.ops = ops
         self.value: FaultOp = ops[0].value
@@ -91,9 +91,11 @@ class RecordedFault:
         self.effects = self._follow_steps()
         self.healed: dict[str, Intervals] = {}
         for report in reports[bisect_left(reports, self.since, key=attrgetter("latest")) :]:
-            if report.earliest > self.until:
+            # The reports are sorted by their latest time, which is at most `margin_ns` after their earliest.
+            if report.latest - margin_ns > self.until:
                 break
-            self._apply_report(report, str(report.process))
+            if report.earliest <= self.until:
+                self._apply_report(report, str(report.process))
 
     @property
     def disturbs_servers(self) -> bool:
@@ -312,7 +314,8 @@ def find_faults(events: list[Op], run: RunOp) -> list[RecordedFault]:
             if _is_over(active[op.value.fault]):
                 del active[op.value.fault]
     reports.sort(key=attrgetter("latest"))
-    return [RecordedFault(ops, run, reports) for ops in faults]
+    margin_ns = max((report.latest - report.earliest for report in reports), default=0)
+    return [RecordedFault(ops, run, reports, margin_ns) for ops in faults]
 
 
 def _is_over(ops: list[Op]) -> bool:

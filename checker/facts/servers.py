@@ -181,9 +181,11 @@ def _with_kills(table: Table, host: str) -> list[Op]:
         # Whatever the clock errors, the restart comes after the report of the death.
         dead_at, back_at = (killed[0][0], killed[-1][1]) if killed else (since, since)
         after = next((n + 1 for n in near if reports[n].f == "stopped" and reports[n].earliest <= dead_at), near.start)
-        has_started = any(op.f == "started" and op.latest >= back_at for op in reports[after : near.stop])
+        starts = [n for n in range(after, near.stop) if reports[n].f == "started" and reports[n].latest >= back_at]
         position = bisect_left(reports, back_at if killed else until, lo=after, key=attrgetter("latest"))
-        if until < FOREVER and not has_started:
+        if starts:
+            position = starts[0]  # the states before a reported start belong to the old process
+        elif until < FOREVER:
             time = min([until, *(op.time for op in reports[position : position + 1])])
             reports.insert(position, Op(-1, time, host, "info", "restarted"))
         if killed and not stops.touches(since, until):
@@ -227,11 +229,16 @@ def crashes(table: Table) -> Rows:
         stopped, down = (table.when(kind, of=fact.host).sure for kind in ("stopped", "down"))
         ran_at = stopped.spans[0][1] if -FOREVER in stopped else -FOREVER  # before its first start, it has not crashed
         ours = union(explained[fact.host]) | _with_kubelet(table, fact.host)
-        # A restart may be quicker than the clock's error, or show only in its `started`.
-        quick = [span for span in absent.spans[1:] if not (stopped.overlapping(*span) or ours.touches(*span))]
+        # A crash may begin before the server has certainly stopped: an exit has a clock error, and a restart may show
+        # only in its `started`. As an ordinary absence, that time would restart a deadline's timer.
+        early = [
+            (since, until)
+            for since, until in absent.spans[1:]
+            if not ours.touches(since, min(until, stopped.first_from(since)))
+        ]
         spans = [
             (since, min(until, down.first_from(since)))
-            for since, _ in [*(stopped.within(ran_at, FOREVER) - ours), *quick]
+            for since, _ in [*(stopped.within(ran_at, FOREVER) - ours), *early]
             for _, until in absent.overlapping(since, since + 1)
         ]
         yield Fact("crashed", fact.host), Extent.exactly(Intervals(spans))

@@ -466,6 +466,8 @@ def _describe_members(table: Table, members: list[str], leading: list[str], time
         return f"{head}: {_describe(table, members, time)}"
     followers = dict(parties(table, "recorded").at(time)).get(leading[0], frozenset(leading))
     others = [host for host in members if host not in followers and time not in table.when("undecided", of=host).may]
+    if not others:
+        return _describe(table, leading, time)
     states = _describe(table, others, time)
     return f"{_describe(table, leading, time)}, but {', '.join(others)} did not follow it ({states})"
 

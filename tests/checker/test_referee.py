@@ -29,7 +29,7 @@ PLANTED = {
     "no warning fails a run": ("recoveries", "levels.WarningPolicy.level_of_warning", lambda *_: "warning"),
     "every leader had a reason to fall": ("recoveries", "facts.lost_leaders.unprovoked", lambda _: []),
     "members may recover slowly": ("recoveries", "recovery.DEADLINE_MIN_NS", 10**15),
-    "a server gets no time to boot": ("recoveries", "deadlines.leaders.head_starts", lambda _: {}),
+    "a server gets no time to boot": ("recoveries", "deadlines.leaders.head_starts", lambda *_: {}),
     "no replica is delayed": ("recoveries", "schema.RunOp.delays_s", {}),
     "there is never a split brain": ("primaries", "failover_cost.split_brains", lambda _: []),
     "a primary never changes": ("primaries", "facts.replicas.takeovers", lambda _: []),

@@ -272,7 +272,7 @@ def failover(case: Case) -> Iterator[Answer]:
                 )
                 for m in outage
             )
-            late = not gray and any(late_in_best_case(case, ticks, deadline))
+            late = not gray and any(late_in_best_case(case, ticks, deadline + 1))  # a work report fills its own ns
             yield (UNCERTAIN if late else NOT_VIOLATED) if guessed else VIOLATED if late else OPEN
     if max(until for _, until in working) - blur < max([end - _term(case, "duration_s"), *steps]):
         yield NOT_VIOLATED

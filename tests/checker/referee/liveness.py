@@ -37,13 +37,14 @@ from tests.checker.referee.waits import (
     within,
 )
 
+Due = tuple[Moment, Majority | None]
 NOBODY: Hosts = frozenset()
 BEST_CASE, WORST_CASE = "best case", ("with uncertain faults", "without them")
 RECOVERIES = ("majority", "core"), ("everyone", "all")
 
 
 @lru_cache(maxsize=8)
-def _majorities(case: Case, reading: str) -> list[tuple[Moment, Majority | None]]:
+def _majorities(case: Case, reading: str) -> list[Due]:
     """The majority that must act in each moment. The worst case ignores a change that repeats briefly."""
     if reading == BEST_CASE:
         return [(moment, certain(case, moment)) for moment in moments_with_head_starts(case)]
@@ -64,7 +65,18 @@ def _majorities(case: Case, reading: str) -> list[tuple[Moment, Majority | None]
                 changes.add((current, due))
                 current = due
             found += [(moment, current) for moment in stretch]
-    return found
+    return list(_without_false_changes(case, found))
+
+
+def _without_false_changes(case: Case, dues: list[Due]) -> Iterator[Due]:
+    """A server that crashes while it boots was no part of the majority, so its crash changes nothing."""
+    current = real = None
+    for due, same in groupby(dues, lambda pair: pair[1]):
+        stretch = [moment for moment, _ in same]
+        if not (due and current and real and real == certain(case, stretch[0])):
+            current = due
+        real = certain(case, stretch[-1])
+        yield from ((moment, current) for moment in stretch)
 
 
 def _leaders(case: Case, moment: Moment, reading: str) -> Hosts:
@@ -78,15 +90,14 @@ def _acks(case: Case) -> list[int]:
 
 @lru_cache(maxsize=8)
 def _leaderless(case: Case, reading: str) -> list[Tick]:
-    def situation(pair: tuple[Moment, Majority | None]) -> tuple[Majority | None, bool]:
-        moment, due = pair
-        return due, bool(due and _leaders(case, moment, reading))
-
     ticks = []
-    for (due, led), same in groupby(_majorities(case, reading), situation):
-        stretch = [moment for moment, _ in same]
-        met = led and not _is_brief(case, stretch[0].since, stretch[-1].until, reading)
-        ticks += [Tick(moment, None if met else due, due.hosts if due else NOBODY, not led) for moment in stretch]
+    for due, same in groupby(_majorities(case, reading), lambda pair: pair[1]):
+        period = [moment for moment, _ in same]
+        for led, some in groupby(period, lambda moment: bool(_leaders(case, moment, reading))):
+            stretch = list(some)
+            is_inside = stretch[0] is not period[0] and stretch[-1] is not period[-1]
+            met = led and not (is_inside and _is_brief(case, stretch[0].since, stretch[-1].until, reading))
+            ticks += [Tick(moment, None if met else due, due.hosts if due else NOBODY, not led) for moment in stretch]
     return ticks
 
 
@@ -96,7 +107,7 @@ def _is_brief(case: Case, since: float, until: float, reading: str) -> bool:
         for fault in faults(case)
         for a, b in fault.steps[:1]
         if b["type"] != "fail" and (fault.is_large() or not (fault.effects or fault.had_no_effect))
-        if fault.verified or reading == BEST_CASE
+        if a["value"]["step"] == "start" and (fault.verified or reading == BEST_CASE)
     ]
     if reading != BEST_CASE:
         starts = [(max(begin, end - case.convergence), end) for begin, end in starts]
@@ -161,7 +172,9 @@ def _codes(case: Case, wait: Wait) -> tuple[str, ...]:
     sure = [leaders(case, t.moment.sure, t.moment.may, t.moment.members, any_quorum=True) for t in wait]
     may = [leaders(case, t.moment.may, t.moment.sure, t.moment.members, any_quorum=True) for t in wait]
     if 2 * length(tick for tick, led in zip(wait, may, strict=True) if not led) > grown(case, wait, case.convergence):
-        return ("no-leader",)
+        # Evidence of a leader may take the leaderless time out of the piece.
+        may_be_split = any(may) and _unless_witnessed(case, wait) != VIOLATED
+        return ("no-leader", "not-following") if may_be_split else ("no-leader",)
     election = [tick for tick, led in zip(wait, sure, strict=True) if not led]
     claims = {fact[1] for tick in wait for fact in tick.moment.may if fact[0] in ("leads", "established")}
     is_steady = len(claims) == 1 and claims <= wait[0].hosts and all(tick.runs for tick in wait)
@@ -304,20 +317,28 @@ def _not_serving(case: Case) -> Iterator[Answer | Finding]:
             yield _uncertain(case, wait)
         elif busy or any(wait[0].moment.since <= time <= wait[-1].moment.until for time in failures):
             yield _uncertain(case, wait) | HELD
-    for since, until in (span for names in RECOVERIES for span in case.phases(*names)):
+    for begin, end in (span for names in RECOVERIES for span in case.phases(*names)):
+        since, until = _last_majority(case, begin, end)
         last = max((time for time in acks if since <= time <= until), default=None)
         if (
             (busy and last is None)
             or case.is_truncated
             or (unclear and failures)
-            or any((last or since - deadline) <= time <= until for time in failures)
+            or any((last or since - deadline) <= time <= end for time in failures)
         ):
             yield NOT_VIOLATED
 
 
+def _last_majority(case: Case, since: float, until: float) -> Span:
+    """The last period between these times in which there was one healthy majority, if there was any."""
+    dues = [(m, certain(case, m)) for m in moments(case) if since <= m.since < until]
+    ticks = (Tick(m, due and (due.hosts, due.beside), NOBODY) for m, due in dues)
+    return max(map(span_of, waits(case, ticks)), default=(since, until))
+
+
 def _unserved(case: Case, reading: str) -> Iterator[Tick]:
     restarts = [*_acks(case), *_handovers(case)]
-    first = min(op["time"] for op in case.clients)
+    first = min(op["time"] for op in case.clients if op["f"] in ATTEMPTS)
     reported = [span_of(wait) for wait in _proven(case) if _is_surely_reported(case, wait)]
     for moment, majority in _majorities(case, reading):
         due = majority if first <= moment.since < case.shutdown and not within(moment, reported) else None

@@ -96,6 +96,8 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
     own: list[int] = []
     stand_ins = dict(_stand_ins(case, host))
     restarts = [op["time"] for op in case.ops if stand_ins.get(op["index"]) == "started"]
+    starts = case.those("started", by=host)
+    restarts = [time for time in restarts if not any(earliest(op) <= time <= latest(op) for op in starts)]
     for op in case.ops:
         f, before = op["f"] if op["process"] == host else stand_ins.get(op["index"]), said[-1][2]
         stopped, crashed = ("stopped", host) in before, before & {("crashed", host)}

@@ -68,6 +68,13 @@ def _has_rejoined(case: Case, facts: Facts, host: str) -> bool:
     )
 
 
+def _joins(case: Case, host: str) -> Iterator[int]:
+    """The recorded time of each report in which the host has a role, and is no longer synchronizing."""
+    for op in case.those("state", by=host):
+        if op["value"]["role"] != "LOOKING" and op["value"].get("phase", "broadcast") == "broadcast":
+            yield op["time"]
+
+
 @lru_cache(maxsize=4)
 def moments_with_head_starts(case: Case) -> list[Moment]:
     """The moments, with the fact `starting` for each server that does not have to follow the leader yet."""
@@ -82,6 +89,8 @@ def moments_with_head_starts(case: Case) -> list[Moment]:
                 break
             if _has_rejoined(case, moment.may, host):
                 may_have_rejoined |= not has(moment.may, host, "stopped")  # or else that is the role of its last life
+                if may_have_rejoined and any(since <= time <= moment.since for time in _joins(case, host)):
+                    is_sure = False
             elif may_have_rejoined:
                 is_sure = False  # it gets no second head start if it drops out again
             found[n] = moment._replace(

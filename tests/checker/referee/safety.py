@@ -103,14 +103,17 @@ def _pairs(case: Case) -> Iterator[tuple[Op, Op, list[str]]]:
             yield one, two, kinds[i + 1 : j + 1]
 
 
-def _forgotten(case: Case, one: Op, since: list[str]) -> Answer:
+def _forgotten(case: Case, one: Op, two: Op, since: list[str]) -> Answer:
     """The referee does not look for witnesses of what a server has only logged."""
     binding = case.run.get("binding_reports", case.run.get("complete_reports", True))
-    return (
-        case.by_order_of(one["process"])
-        if binding or one["f"] == "stored" or {"started", "stopped"}.isdisjoint(since)
-        else OPEN
+    was_killed = any(
+        ("down", one["process"]) in fault.at(op["time"])[0]
+        for fault in faults(case)
+        for op in fault.ops
+        if latest(one) <= op["time"] < earliest(two)
     )
+    has_restarted = was_killed or "started" in since or "stopped" in since
+    return case.by_order_of(one["process"]) if binding or one["f"] == "stored" or not has_restarted else OPEN
 
 
 def _fell(one: Op, two: Op, names: Iterable[str] = EPOCHS) -> bool:
@@ -137,7 +140,7 @@ def epochs(case: Case) -> Iterator[Answer]:
             yield VIOLATED
     for one, two, since in _pairs(case):
         if two["f"] != "stored" and (one["f"] != "stored" or "started" in since) and _fell(one["value"], two["value"]):
-            yield _forgotten(case, one, since)
+            yield _forgotten(case, one, two, since)
         if one["process"] not in reporting and "started" in since and _fell(one["value"], two["value"], ["epoch"]):
             yield OPEN
 
@@ -147,7 +150,7 @@ def votes(case: Case) -> Iterator[Answer]:
         if _lost_vote(one["value"], two["value"]):
             old, new = one["value"]["granted"], two["value"]["granted"]
             if one["f"] == two["f"] or "started" in since or (old["epoch"] == new["epoch"] and new["to"] != "nobody"):
-                yield _forgotten(case, one, since)
+                yield _forgotten(case, one, two, since)
 
 
 def stored(case: Case) -> Iterator[Answer]:
@@ -157,10 +160,10 @@ def stored(case: Case) -> Iterator[Answer]:
         for a, b, since in _pairs(case)
         if _fell(a["value"], b["value"]) or _lost_vote(a["value"], b["value"])
     ]
-    for one, _, since in losses:
+    for one, two, since in losses:
         if one["f"] != "stored" and since[-2:] == ["stopped", "stored"]:
             earlier = any(other is one and len(between) < len(since) for other, _, between in losses)
-            yield OPEN if earlier else _forgotten(case, one, since)
+            yield OPEN if earlier else _forgotten(case, one, two, since)
 
 
 def _shown(led: list[Op], kind: str) -> list[tuple[int, Any, Op]]:

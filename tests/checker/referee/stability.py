@@ -53,7 +53,8 @@ def _trouble(case: Case, *, surely: bool) -> list[Span]:
     spans += [(earliest(op), latest(op) + 1) for op in case.those("reconfigure", "child-exited")]
     for fault in (fault for fault in faults(case) if fault.effects or not fault.had_no_effect):
         value = fault.value
-        if value.get("is_load") or value.get("size", {}).get("loss") or value.get("runs_ordinarily"):
+        has_moved_clock = value.get("runs_ordinarily") and any("clock" in one for one in value.get("effects", ()))
+        if value.get("is_load") or value.get("size", {}).get("loss") or has_moved_clock:
             spans.append((fault.since, max(fault.until, fault.ops[-1]["time"])))
         elif not (value.get("effects") or value.get("cuts_clients")):
             spans += [(first["time"], last["time"] + 1) for first, last in fault.steps]
