@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from onethrone.checker import catalog, marked_leaders, pod_restarts, run_stats
-from onethrone.checker.facts import clients, members, services, uncertainties, voter_counts
+from onethrone.checker.facts import clients, cpu, members, services, uncertainties, voter_counts
 from onethrone.checker.facts.candidates import lease_of
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
@@ -89,10 +89,18 @@ def _early_stop_reason(stop: EarlyStop) -> Reason:
 
 
 def _server_reasons(table: Table) -> Iterator[Reason]:
-    """Yields a reason if no leader was ever elected, or recovery failed."""
+    """Yields a reason if no leader was ever elected, or recovery failed or could not be seen."""
     groups = table.groups.values()
     if not any(op.value.established for group in groups for op in group.ops("state")):
         yield NO_LEADER_EVER
+    for delay in cpu.delays(table, table.run.voters):
+        # Such a host may be hanging, so the role that it last reported shows no recovery.
+        if delay.latest == FOREVER and "majority" in [
+            phase for since, _, phase in table.phases if since > delay.earliest
+        ]:
+            yield Reason(
+                "starved", f"{delay.host} was short of CPU time throughout both recovery phases", (delay.host,)
+            )
     if table.run.must_recover and "convergence" in table.run.unchecked:
         for since in [since for since, _, phase in table.phases if phase == "everyone"][-1:]:
             if any(run_stats.with_leader(group).first_from(since) == FOREVER for group in groups):

@@ -163,6 +163,12 @@ class HistoryBuilder:
         self.entries = remaining
 
 
+def delay_ok(builder: HistoryBuilder, invoked_at: float, delay_s: float) -> None:
+    (ok,) = (op for at, _, op in builder.entries if op.process == "nemesis" and at == invoked_at + 0.02)
+    builder.drop(ok.f, invoked_at + 0.02)
+    builder.add("nemesis", "ok", ok.f, ok.value, at=invoked_at + 0.02 + delay_s)
+
+
 def good(**run: Any) -> HistoryBuilder:
     """A run of nine seconds in which everything went as it should: the others are this one, spoilt in one place.
 

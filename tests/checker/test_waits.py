@@ -102,6 +102,19 @@ def test_a_suspension_is_an_uncertainty_for_its_whole_period(
     assert answer(checked(builder, tmp_path)) == expected
 
 
+@pytest.mark.parametrize(
+    ("since", "until", "expected"), [(3, None, "starved"), (3, 98, "passed"), (96, None, "passed")]
+)
+def test_a_host_that_is_starved_throughout_recovery_shows_none(
+    since: float, until: float | None, expected: str, tmp_path: Path
+) -> None:
+    builder = led()
+    builder.add("n2", "info", "starved", {"late_ns": 110_000_000}, at=since)
+    if until:
+        builder.add("n2", "info", "recovered", {}, at=until)
+    assert answer(checked(builder, tmp_path, epoch=1)) == expected
+
+
 def test_a_host_outside_the_majority_explains_nothing(tmp_path: Path) -> None:
     builder = led()
     builder.fault("f1", "partition", partition("n1", "n2 n3"), begin=2, end=20)

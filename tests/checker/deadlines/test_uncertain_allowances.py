@@ -6,18 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.checker.guarantees import test_application_recovery as application
-from tests.checker.history_builder import HistoryBuilder
+from tests.checker.history_builder import HistoryBuilder, delay_ok
 from tests.checker.lease_builder import LeaseHistoryBuilder
 from tests.checker.long_histories import answer, checked, led
 
 SECOND = 10**9
-
-
-def delay_ok(builder: HistoryBuilder, invoked_at: float, delay_s: float) -> None:
-    (ok,) = (op for at, _, op in builder.entries if op.process == "nemesis" and at == invoked_at + 0.02)
-    builder.drop(ok.f, invoked_at + 0.02)
-    builder.add("nemesis", "ok", ok.f, ok.value, at=invoked_at + 0.02 + delay_s)
 
 
 def blur_restarts(builder: HistoryBuilder, error_s: int) -> None:
@@ -57,13 +50,3 @@ def test_the_boot_of_a_candidate(works_at: int, outcome: str, tmp_path: Path) ->
     builder.works("n3", works_at, 90, lead=True)
     blur_restarts(builder, 2)
     assert builder.finish(90).check(tmp_path).outcome == outcome
-
-
-@pytest.mark.parametrize(
-    ("healed_at", "delay_s", "outcome"), [(49, 0, "failed"), (49, 2, "inconclusive"), (51, 2, "warnings")]
-)
-def test_a_fault_on_an_application(healed_at: int, delay_s: int, outcome: str, tmp_path: Path) -> None:
-    builder = application.failover("kill", healed_s=110)
-    builder.fault("f2", "pause", [{"paused": ["api"]}], 45, healed_at)
-    delay_ok(builder, healed_at, delay_s)
-    assert application.checked(builder, application.down_until(112), tmp_path).outcome == outcome

@@ -59,14 +59,12 @@ def test_an_epoch_that_falls_on_another_server_or_at_another_time_counts(tmp_pat
     assert outcome(builder.finish(5).check(tmp_path)) == counts("epoch-decreased")
 
 
-@pytest.mark.parametrize(("answer", "valid"), [("fail", False), ("info", True)])
-def test_a_fault_that_failed_explains_nothing_and_an_uncertain_one_does(
-    tmp_path: Path, answer: str, valid: bool
-) -> None:
+@pytest.mark.parametrize(("answer", "valid"), [("fail", False), ("info", "unknown"), ("ok", True)])
+def test_only_a_verified_data_fault_lets_a_run_pass(tmp_path: Path, answer: str, valid: bool | str) -> None:
     builder = wiped_follower()
     builder.answer("n2-2", answer)
     builder.isolate("n3", 4, 4.1)
-    assert builder.finish(5).check(tmp_path).valid is valid
+    assert builder.finish(5).check(tmp_path).valid == valid
 
 
 @pytest.mark.parametrize("fault_type", ["wipe", "kill"])

@@ -15,7 +15,7 @@ from onethrone.checker.facts.applications import FIRST_PROCESS, NOT_SENT
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.watch import ConvergenceWatch
 from onethrone.harness.report.explanation import explanation_of
-from tests.checker.history_builder import partition
+from tests.checker.history_builder import delay_ok, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
 FAULT_S, PROMOTED_S, NEVER = 30, 34, 9999
@@ -375,3 +375,13 @@ def test_the_time_in_which_a_fault_blocks_the_route_makes_no_outage_notable(
     (application,) = checked(builder, answer, tmp_path).applications
     _, *others = describe_downtime(application, "patroni")
     assert [clause.endswith("disrupted the route to it for 40.0 s") for clause in others] == [True] * is_notable
+
+
+@pytest.mark.parametrize(
+    ("healed_at", "delay_s", "outcome"), [(49, 0, "failed"), (49, 2, "inconclusive"), (51, 2, "warnings")]
+)
+def test_a_slowly_confirmed_heal_is_an_uncertainty(healed_at: int, delay_s: int, outcome: str, tmp_path: Path) -> None:
+    builder = failover("kill", healed_s=110)
+    builder.fault("f2", "pause", [{"paused": ["api"]}], 45, healed_at)
+    delay_ok(builder, healed_at, delay_s)
+    assert checked(builder, down_until(112), tmp_path).outcome == outcome

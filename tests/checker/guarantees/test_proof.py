@@ -22,7 +22,7 @@ def test_a_lost_value_comes_with_all_that_shows_it_committed(tmp_path: Path) -> 
         builder.add(2, "invoke", "read-all", at=8.2 + n / 10, server=host)
         finals.append(builder.add(2, "ok", "read-all", [[1, 3], [5, 5]], at=8.25 + n / 10, server=host))
     losses = violations(builder, "durability", tmp_path)
-    assert [v.ops for v in losses] == [[read.index, final.index] for final in finals]
+    assert [v.ops for v in losses] == [[read.index, *(final.index for final in finals)]]
     assert other.index not in losses[0].ops
 
 
