@@ -79,8 +79,8 @@ class Case:
         stops = [op for op in self.those("stopped") if op["time"] >= self.shutdown]
         ours = [op for op in stops if op["value"].get("asked") == "stop"] or stops
         in_flight = ns(2 * self.run["lease_s"] + 10 if "lease_s" in self.run else 30) if self.is_truncated else 0
-        stopping = self.end.get("stopping_at", min((op["time"] for op in ours), default=inf))
-        self.horizon = min(stopping, max(map(earliest, self.file)) - in_flight)
+        self.stopping = self.end.get("stopping_at", min((op["time"] for op in ours), default=inf))
+        self.horizon = min(self.stopping, max(map(earliest, self.file)) - in_flight)
 
     def _sort(self, ops: list[Op]) -> None:
         times: dict[int, int] = {}
@@ -127,6 +127,11 @@ class Case:
 
     def those(self, *fs: str, by: str | None = None) -> list[Op]:
         return [op for op in self.ops if op["f"] in fs and by in (None, op["process"]) and op["process"] != "nemesis"]
+
+    def latest_by_order(self, report: Op) -> int:
+        """A report cannot have happened after a later report of its host."""
+        own = self.those(*LIFE, by=report["process"])
+        return min(map(latest, own[own.index(report) :]))
 
     def ran_before(self, host: str) -> bool:
         """Whether the server was running when the history began."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import takewhile
 from math import inf
 
 from tests.checker.referee.answers import HELD, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty
@@ -19,13 +20,22 @@ def no_crash(case: Case) -> Iterator[Answer]:
     for host in case.hosts("participant", "observer", "spare"):
         reports = case.those(*LIFE, by=host)
         for n, op in enumerate(reports):
-            if op["f"] == "stopped":
+            if op["f"] == "stopped" and not _is_same_exit(case, op, reports[:n]):
                 answer = next(_rows(case, op, reports[:n], reports[n + 1 :]))
                 repeated = any(other["f"] == "stopped" for other in reports[max(0, n - 1) : n] + reports[n + 1 : n + 2])
                 answer = OPEN if repeated and answer != HELD else answer
                 yield with_uncertainty(answer) if case.lines_missing else answer
     if case.those("child-exited"):
         yield OPEN
+
+
+def _is_same_exit(case: Case, stop: Op, before: list[Op]) -> bool:
+    """Whether the exit was already reported: no start lies in between, no kill may hide one, and no PID differs."""
+    earlier = [op for op in takewhile(lambda op: op["f"] != "started", reversed(before)) if op["f"] == "stopped"]
+    if not earlier or len({op["value"].get("pid") for op in [*earlier, stop]} - {None}) > 1:
+        return False
+    between = (m for m in moments(case) if earliest(earlier[-1]) <= m.until and m.since <= latest(stop))
+    return not any(("down", stop["process"]) in moment.may for moment in between)
 
 
 def _signal(stop: Op) -> int | None:
@@ -117,4 +127,4 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
     if killed and _signal(stop) not in ABORTS:
         yield HELD if any(map(_has_joined, after)) and "last_lines" not in value else OPEN
     known = "code" in value or value.get("how") == "exit"
-    yield VIOLATED if known and not any(("unknown", host) in fault.effects for fault in active) else UNCERTAIN
+    yield VIOLATED if known and not any(("unknown", host) in moment.may for moment in during) else UNCERTAIN

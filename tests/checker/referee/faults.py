@@ -35,7 +35,7 @@ class Fault:
         self.until = inf if self.changes[-1][2] else self.changes[-1][0]
         name = self.value["fault"]
         self.healed = [op for op in case.those("healed") if name in op["value"].get("faults", [name])]
-        self.starts = case.those("started")
+        self.starts = [op for op in case.those("started") if case.latest_by_order(op) >= self.since]
 
     def _steps(self) -> Iterator[tuple[Op, Op]]:
         """The first and the last op of each step.  They are the same if the other one is missing."""
@@ -128,10 +128,15 @@ def faults(case: Case) -> list[Fault]:
     for op in case.ops:
         if op["process"] == "nemesis" and op["value"]["step"] != "arm":
             active.setdefault(op["value"]["fault"], []).append(op)
-            step, is_first = (op["type"], op["value"]["step"]), len(active[op["value"]["fault"]]) <= 2
-            if step == ("ok", "stop") or (step == ("fail", "start") and is_first):
+            if is_over(active[op["value"]["fault"]]):
                 over.append(active.pop(op["value"]["fault"]))
     return [Fault(case, ops) for ops in [*over, *active.values()]]
+
+
+def is_over(ops: list[Op]) -> bool:
+    """Whether the fault with these ops was healed, or failed to start."""
+    step = ops[-1]["type"], ops[-1]["value"]["step"]
+    return step == ("ok", "stop") or (step == ("fail", "start") and len(ops) <= 2)
 
 
 def with_effect(case: Case, *kinds: str) -> list[Fault]:

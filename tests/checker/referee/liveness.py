@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import dropwhile, groupby, pairwise
+from math import inf
 
 from tests.checker.referee.answers import HELD, NOT_HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer
 from tests.checker.referee.case import ATTEMPTS, LIFE, Case, Op, Span, earliest, latest
@@ -116,10 +117,21 @@ def _is_brief(case: Case, since: float, until: float, reading: str) -> bool:
     return until - since < case.detection and not cut_short and not wrote
 
 
+def _best_case(case: Case, ticks: Callable[[Case, str], Iterable[Tick]]) -> Iterator[Tick]:
+    """If the majority is uncertain in a piece of the worst case, a stall of any expected member splits that piece."""
+    hosts = {
+        tick.moment.since: tick.hosts
+        for wait in waits(case, ticks(case, WORST_CASE[1]))
+        if len({certain(case, tick.moment) for tick in wait}) > 1
+        for tick in wait
+    }
+    return (tick._replace(expected=hosts.get(tick.moment.since, NOBODY)) for tick in ticks(case, BEST_CASE))
+
+
 @lru_cache(maxsize=4)
 def _proven(case: Case) -> list[Wait]:
     """The outages that are late even in the best case."""
-    late = late_in_best_case(case, _leaderless(case, BEST_CASE), case.convergence, list(slow_rejoins(case)))
+    late = late_in_best_case(case, _best_case(case, _leaderless), case.convergence, list(slow_rejoins(case)))
     return [wait for wait in late if not _is_too_old(case, wait)]
 
 
@@ -140,6 +152,14 @@ def _is_gray(case: Case, wait: Wait) -> bool:
     """Whether there was a gray failure during an outage, which ends with its last moment without a leader."""
     ticks = dropwhile(lambda tick: not tick.runs, reversed(wait))
     return any((due := certain(case, tick.moment)) and due.is_gray for tick in ticks)
+
+
+def _may_turn_gray(case: Case, proof: Wait) -> bool:
+    """If a proof does not stand, the whole piece around it is inconclusive, and another part of that may be gray."""
+    return not _is_surely_reported(case, proof) and any(
+        within(proof[0].moment, [span_of(wait)]) and _is_gray(case, wait)
+        for wait in waits(case, _leaderless(case, WORST_CASE[1]))
+    )
 
 
 def _unless_witnessed(case: Case, wait: Wait) -> Answer:
@@ -193,7 +213,8 @@ def _outage(case: Case, wait: Wait, answer: Answer, *codes: str) -> Finding:
 def convergence(case: Case) -> Iterator[Answer | Finding]:
     for wait in _proven(case):
         if not _is_gray(case, wait):
-            yield _outage(case, wait, _unless_witnessed(case, wait), *_codes(case, wait))
+            answer = VIOLATED | HELD if _may_turn_gray(case, wait) else _unless_witnessed(case, wait)
+            yield _outage(case, wait, answer, *_codes(case, wait))
     for wait in _unproven(case):
         if not _is_gray(case, wait):
             yield _outage(case, wait, UNCERTAIN, "no-leader", "not-following")
@@ -229,8 +250,9 @@ def _boots(case: Case, host: str) -> Answer:
         ticks = (
             Tick(m, has(m.sure if surely else m.may, host, "boots"), NOBODY, not (surely and is_explained(m)))
             for m in moments(case)
+            if case.first <= m.since < min(case.stopping, case.last)
         )
-        return any(length(wait) > case.boot for wait in waits(case, ticks))
+        return any(boots and length(wait) > case.boot for boots, wait in groupby(ticks, lambda tick: tick.duty))
 
     def is_explained(moment: Moment) -> bool:
         return host in moment.members.outsiders or has(moment.may, host, "down", "paused", *GRAY)
@@ -257,6 +279,7 @@ def gray_failures(case: Case) -> Iterator[Answer | Finding]:
             answer = OPEN if _may_be_known_limit(case, wait) else _unless_witnessed(case, wait)
             yield _outage(case, wait, answer, "gray-outage")
     yield from (_uncertain(case, wait) for wait in _unproven(case) if _is_gray(case, wait))
+    yield from (NOT_VIOLATED for wait in _proven(case) if _may_turn_gray(case, wait))
 
 
 def stepping_down(case: Case) -> Iterator[Answer]:
@@ -302,7 +325,7 @@ def _not_serving(case: Case) -> Iterator[Answer | Finding]:
         return
     maybe_reported = [span_of(wait) for wait in _proven(case)]  # `_unserved` leaves out those that surely are
     unclear = case.groups or any(fault.value.get("cuts_clients") for fault in faults(case))
-    for wait in late_in_best_case(case, _unserved(case, BEST_CASE), deadline):
+    for wait in late_in_best_case(case, _best_case(case, _unserved), deadline):
         yield from _under_known_limit(case, wait, "not-serving")
         if unclear or _may_be_known_limit(case, wait) or any(within(tick.moment, maybe_reported) for tick in wait):
             yield OPEN
@@ -340,8 +363,9 @@ def _unserved(case: Case, reading: str) -> Iterator[Tick]:
     restarts = [*_acks(case), *_handovers(case)]
     first = min(op["time"] for op in case.clients if op["f"] in ATTEMPTS)
     reported = [span_of(wait) for wait in _proven(case) if _is_surely_reported(case, wait)]
+    left_out = [*reported, *_pauses_for_final_reads(case)]
     for moment, majority in _majorities(case, reading):
-        due = majority if first <= moment.since < case.shutdown and not within(moment, reported) else None
+        due = majority if first <= moment.since < case.shutdown and not within(moment, left_out) else None
         if due and reading == BEST_CASE:
             servers = due.hosts | (_leaders(case, moment, BEST_CASE) if case.run.get("leader_reads") else NOBODY)
             due = (
@@ -351,6 +375,16 @@ def _unserved(case: Case, reading: str) -> Iterator[Tick]:
             )
         duty = due and (due, sum(time <= moment.since for time in restarts), reading == BEST_CASE and moment.members)
         yield Tick(moment, duty, due.hosts if due else NOBODY)
+
+
+def _pauses_for_final_reads(case: Case) -> Iterator[Span]:
+    """From each read of all values in full recovery until the next attempt to write."""
+    invokes = [op for op in case.clients if op["type"] == "invoke"]
+    for read in (op for op in invokes if op["f"] == "read-all"):
+        phases = [op["value"]["phase"] for op in case.those("phase") if op["index"] < read["index"]]
+        if phases and phases[-1] in ("everyone", "all", "end"):
+            writes = (op["time"] for op in invokes if op["f"] in ATTEMPTS and op["index"] > read["index"])
+            yield read["time"], next(writes, inf)
 
 
 def _handovers(case: Case) -> Iterator[int]:

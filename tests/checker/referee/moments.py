@@ -104,8 +104,11 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
         has_old_process = len(said) > 1  # or else a state cannot be a late line, and the `started` was lost
         if f == "state" and (not has_old_process or any(op["time"] <= end <= latest(op) for end in restarts)):
             stopped = False
-        if f not in LIFE or (stopped and f != "started") or (f == "started" and op["process"] != host and not stopped):
+        if f not in LIFE or (stopped and f != "started"):
             continue
+        is_stand_in = f == "started" and op["process"] != host
+        if is_stand_in and (not stopped or any(earliest(own) <= op["time"] < own["time"] for own in starts)):
+            continue  # the host reports this start itself
         facts: set[Fact] = {("absent", host), ("stopped" if f == "stopped" else "boots", host), *crashed}
         if f == "state":
             facts = set(_state(host, op["value"]))
@@ -177,7 +180,7 @@ class Majority(NamedTuple):
     hosts: Hosts
     undecided: Hosts
     lingering: Hosts
-    beside: tuple[object, ...] = ()
+    beside: tuple[Hosts, Hosts, Facts] | None = None
     """Unless it is apart: who is healthy, who is offline, and which links are bad."""
 
     @property
@@ -228,8 +231,17 @@ def expected(case: Case, facts: Facts, may: Facts, members: Members) -> Majority
     if not found and not any(fact[0] in ("down", "paused", *GRAY, *OF_LINKS) for fact in facts) and members.changing:
         return Majority(members.decided, frozenset(), frozenset())
     return found and Majority(
-        found.hosts & members.decided, frozenset(), found.lingering - members.decided, found.beside
+        found.hosts & members.decided, frozenset(), found.lingering - members.decided, _among(found, members.decided)
     )
+
+
+def _among(due: Majority, voters: Hosts) -> tuple[Hosts, Hosts, Facts] | None:
+    """The part of a gray failure that concerns these voters. The rest depends on a pending membership change."""
+    if not due.beside:
+        return None
+    healthy, online, links = due.beside
+    bad = frozenset(link for link in links if set(link[1:]) <= voters)
+    return (healthy & voters, online & voters, bad) if bad or voters - healthy else None
 
 
 @lru_cache(maxsize=1000)

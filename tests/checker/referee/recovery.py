@@ -14,7 +14,7 @@ from math import inf
 from tests.checker.referee import values
 from tests.checker.referee.answers import FAILED, HELD, INCONCLUSIVE, NOT_VIOLATED, PASSED, UNCERTAIN, Answer
 from tests.checker.referee.case import SECOND, Case, Op, Span
-from tests.checker.referee.faults import GRAY, OF_LINKS, faults
+from tests.checker.referee.faults import GRAY, OF_LINKS, Facts, faults
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.moments import Moment, has, joined, leaders, moments
 from tests.checker.referee.restarts import cut, head_starts, slow_boots
@@ -30,16 +30,16 @@ def deadline(case: Case) -> int:
     return max(case.convergence + case.timeout, 10 * SECOND)
 
 
-def _is_faulted(moment: Moment) -> bool:
-    return any(fact[0] in EFFECTS for fact in moment.may)
+def _is_faulted(facts: Facts) -> bool:
+    return any(fact[0] in EFFECTS for fact in facts)
 
 
-@lru_cache(maxsize=4)
-def healed(case: Case) -> list[Span]:
+@lru_cache(maxsize=8)
+def healed(case: Case, *, surely: bool) -> list[Span]:
     """The times without a fault, after the first fault or from the start of full recovery."""
     starts = [since for since, _ in case.phases("everyone", "all", "end")]
-    first = min([*starts, *(moment.since for moment in moments(case) if _is_faulted(moment))], default=inf)
-    return joined(moment for moment in moments(case) if moment.since >= first and not _is_faulted(moment))
+    first = min([*starts, *(moment.since for moment in moments(case) if _is_faulted(moment.may))], default=inf)
+    return joined(m for m in moments(case) if m.since >= first and not _is_faulted(m.may if surely else m.sure))
 
 
 def _served_at(case: Case, host: str) -> list[float]:
@@ -57,7 +57,7 @@ def serving(case: Case, host: str, *, surely: bool) -> list[Span]:
 
     def must_serve(moment: Moment) -> bool:
         roles = moment.sure if surely else moment.may
-        if not within(moment, healed(case)) or within(moment, booting):
+        if not within(moment, healed(case, surely=surely)) or within(moment, booting):
             return False
         if case.groups:  # the referee does not know in which group a value is
             return not surely
@@ -135,7 +135,8 @@ def _is_miss(case: Case, invoke: Op, op: Op) -> bool:
         if is_final and values.delay(case, invoke) and "value" in op:
             return values.lag(case, invoke, op) > allowed_lag
         unchecked = {"durability", "best-history"} & set(case.run.get("unjudged", ()))
-        return is_final and (op["type"] != "ok" or bool(unchecked and values.lag(case, invoke, op) > 0))
+        missed = values.lacking(case, op) if is_final and unchecked else []
+        return is_final and (op["type"] != "ok" or any(commit["index"] < invoke["index"] for commit in missed))
     if op["f"] == "read" and op["type"] == "ok" and op["value"][1] is None:
         commit = values.commits(case).get(op["value"][0], invoke)
         return bool(invoke["time"] - commit["time"] > allowed_lag)
@@ -150,10 +151,10 @@ def _found_at(case: Case, op: Op) -> float:
 
 def _backlogs(case: Case, host: str) -> Iterator[tuple[list[Call], bool]]:
     """The misses from the first one until the host shows a value that was current then, and whether it did."""
-    # A fault ends a series, too.
+    # A confirmed fault ends a series, too.
     calls = [(i, op) for i, op in case.calls("read", "read-all", "connect") if i and i.get("server") == host]
-    calls.sort(key=lambda call: call[0]["time"])
-    for span in healed(case) if any(_is_miss(case, *call) for call in calls) else ():
+    calls.sort(key=lambda call: call[1]["time"] if _found_at(case, call[1]) > -inf else call[0]["time"])
+    for span in healed(case, surely=False) if any(_is_miss(case, *call) for call in calls) else ():
         series: list[Call] = []
         current = -inf
         for invoke, op in (call for call in calls if is_in(call[0]["time"], [span])):
@@ -245,12 +246,13 @@ def forwarding(case: Case) -> Iterator[Answer | Finding]:
         has_served = any(op.get("server") == host and op["type"] == "ok" for op in case.clients)
         if not acks or not has_served or not _must_forward(case, host, surely=False):
             continue
-        for span in healed(case):
+        calm = healed(case, surely=False)
+        for span in calm:
             own = [call for call in attempts if call[1]["server"] == host and is_in(call[0]["time"], [span])]
             for is_ok, calls in groupby(own, lambda call: call[1]["type"] == "ok"):
                 if not is_ok:
                     yield from _refusal(case, host, list(calls), attempts)
-            never_recovered = span == healed(case)[-1] and own and all(op["type"] != "ok" for _, op in own)
+            never_recovered = span == calm[-1] and own and all(op["type"] != "ok" for _, op in own)
             if never_recovered and own[0][1]["time"] < max(acks) < own[-1][0]["time"] + RETRY:
                 yield NOT_VIOLATED  # its writes were still failing when the run ended
 

@@ -139,7 +139,8 @@ def epochs(case: Case) -> Iterator[Answer]:
         if op["value"].get("current_epoch", 0) > op["value"].get("accepted_epoch", 2**64):
             yield VIOLATED
     for one, two, since in _pairs(case):
-        if two["f"] != "stored" and (one["f"] != "stored" or "started" in since) and _fell(one["value"], two["value"]):
+        was_loaded = "started" in since and "stored" not in since[: since.index("started")]
+        if two["f"] != "stored" and (one["f"] != "stored" or was_loaded) and _fell(one["value"], two["value"]):
             yield _forgotten(case, one, two, since)
         if one["process"] not in reporting and "started" in since and _fell(one["value"], two["value"], ["epoch"]):
             yield OPEN

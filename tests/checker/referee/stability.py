@@ -15,7 +15,7 @@ from typing import NamedTuple
 from tests.checker.referee import cpu
 from tests.checker.referee.answers import NOT_HELD, OPEN, VIOLATED, Answer, with_uncertainty
 from tests.checker.referee.case import LIFE, SECOND, Case, Op, Span, earliest, latest
-from tests.checker.referee.faults import GRAY, allowances, faults, steps
+from tests.checker.referee.faults import GRAY, allowances, faults, is_over, steps
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.members import changes
 from tests.checker.referee.moments import Moment, certain, has, joined, leaders, majority, moments
@@ -55,7 +55,7 @@ def _trouble(case: Case, *, surely: bool) -> list[Span]:
         value = fault.value
         has_moved_clock = value.get("runs_ordinarily") and any("clock" in one for one in value.get("effects", ()))
         if value.get("is_load") or value.get("size", {}).get("loss") or has_moved_clock:
-            spans.append((fault.since, max(fault.until, fault.ops[-1]["time"])))
+            spans.append((fault.since, fault.ops[-1]["time"] if is_over(fault.ops) else inf))
         elif not (value.get("effects") or value.get("cuts_clients")):
             spans += [(first["time"], last["time"] + 1) for first, last in fault.steps]
     if surely:

@@ -79,12 +79,15 @@ def delay(case: Case, request: Op) -> int:
     return 0 if not delay_s or _leads(case, request, surely=True) else ns(delay_s)
 
 
-def lag(case: Case, invoke: Op, op: Op) -> int:
-    """The age of the oldest value that a final read lacks, although a leader has it."""
+def lacking(case: Case, op: Op) -> list[Op]:
+    """The commit of each value that a final read lacks, although a leader has it."""
     kept = {value for i, answer in final_reads(case) if _leads(case, i, surely=False) for value in listed(answer)}
-    return max(
-        [0, *(invoke["time"] - commits(case)[value]["time"] for value in kept - listed(op) & commits(case).keys())]
-    )
+    return [commits(case)[value] for value in kept - listed(op) & commits(case).keys()]
+
+
+def lag(case: Case, invoke: Op, op: Op) -> int:
+    """The age of the oldest value that is `lacking`."""
+    return max([0, *(invoke["time"] - commit["time"] for commit in lacking(case, op))])
 
 
 def durability(case: Case) -> Iterator[Answer | Finding]:

@@ -24,6 +24,8 @@ class Tick(NamedTuple):
     """What is due and not met, or something false.  A wait lasts while it stays the same."""
     hosts: Hosts
     runs: bool = True
+    expected: Hosts = frozenset()
+    """Further hosts whose stalls count, because they have to act in the worst case."""
 
 
 Wait = list[Tick]
@@ -75,7 +77,7 @@ def late_in_best_case(
         hosts = wait[0].hosts
         if length(wait) <= deadline or is_unobserved(case, *hosts):
             continue
-        stalls = cpu.stalls(case, hosts)
+        stalls = cpu.stalls(case, hosts | wait[0].expected)
         split = (t._replace(duty=not (within(t.moment, stalls) or unheard & t.moment.may)) for t in wait)
         for piece in waits(case, split):
             counted = [tick for tick in piece if tick.runs and not within(tick.moment, failed_steps)]
