@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from itertools import product
+from itertools import product, takewhile
 from math import inf
 from typing import NamedTuple
 
@@ -71,8 +71,8 @@ class Changes:
         return {self.roles[host], *(change["role"] for change in self.undecided.values() if change["host"] == host)}
 
     def _removed(self) -> set[str]:
-        last = {change["host"]: change["role"] for change in self.undecided.values()}
-        return {host for host in self.removed if last.get(host, "none") == "none"}
+        last = {one["host"]: one["role"] == "none" and one["accepted"] for one in self.undecided.values()}
+        return {host for host in self.removed if last.get(host, True)}
 
     def _now(self) -> Members:
         choices = product(*([(host, role) for role in self._possible(host)] for host in self.roles))
@@ -116,22 +116,27 @@ class Changes:
                 "host": host,
                 "role": role,
                 "lists": {},
+                "accepted": False,
                 "telling": role not in self._possible(host),
             }
             self.joining |= {host} if action.startswith("add") and "none" in self._possible(host) else set()
         if outcome == "fail":
             self.undecided.pop(name, None)
         elif outcome == "ok" and name in self.undecided:
-            self.undecided[name]["telling"] = True
+            self.undecided[name] |= {"telling": True, "accepted": True}
             self.removed |= {host} if role == "none" else set()
 
     def _died_silently(self, host: str, time: float) -> bool:
-        """Whether a fault holds the server down, and its host does not report that exit."""
-        exits = self.case.those("stopped", by=host)
+        """Whether a fault killed the server, faults have held it down since, and its host does not report the exit."""
+        exits, down = self.case.those("stopped", by=host), ("down", host)
+        steps = sorted({time, *(op["time"] for f in faults(self.case) for op in f.ops if op["time"] < time)})
+        held = takewhile(lambda at: any(down in fault.at(at)[1] for fault in faults(self.case)), reversed(steps))
+        starts = self.case.those("started", by=host)
         return any(
             not any(fault.since <= latest(op) and earliest(op) <= fault.until for op in exits)
+            for at in held
             for fault in faults(self.case)
-            if ("down", host) in fault.at(time)[0]
+            if down in fault.at(at)[0] and not any(at < op["time"] <= time for op in starts)
         )
 
     def _decide(self, name: str, time: float) -> None:

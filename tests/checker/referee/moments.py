@@ -39,8 +39,17 @@ def moments(case: Case) -> list[Moment]:
         killed |= {("unheard", fact[1]) for fact in sure if fact[0] == "down"}
         may |= {fact for fact, _, (begin, end) in reports if begin <= since < end} - killed
         sure |= {fact for fact, (begin, end), _ in reports if begin <= since < end} - killed
+        may |= set(_unexplained_absences(case, sure, may, since))
         found.append(Moment(since, until, frozenset(sure), frozenset(may), small, changes(case).at(since)))
     return found
+
+
+def _unexplained_absences(case: Case, sure: set[Fact], may: set[Fact], time: float) -> Iterator[Fact]:
+    """A server that only an unverified fault keeps down counts as crashed."""
+    for host in case.roles:
+        is_held = ("stopped", host) in sure and ("down", host) in may and ("unheard", host) not in may
+        if is_held and not any(fault.verified and ("down", host) in fault.at(time)[1] for fault in faults(case)):
+            yield "crashed", host
 
 
 def joined(some: Iterable[Moment]) -> list[Span]:
@@ -104,15 +113,16 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
         has_old_process = len(said) > 1  # or else a state cannot be a late line, and the `started` was lost
         if f == "state" and (not has_old_process or any(op["time"] <= end <= latest(op) for end in restarts)):
             stopped = False
-        if f not in LIFE or (stopped and f != "started"):
+        if f not in LIFE or (stopped and f == "state"):
             continue
-        is_stand_in = f == "started" and op["process"] != host
-        if is_stand_in and (not stopped or any(earliest(own) <= op["time"] < own["time"] for own in starts)):
-            continue  # the host reports this start itself
+        if op["process"] != host:
+            is_reported = f == "started" and any(earliest(start) <= op["time"] < start["time"] for start in starts)
+            if is_reported or stopped == (f == "stopped"):
+                continue  # no stand-in is needed
         facts: set[Fact] = {("absent", host), ("stopped" if f == "stopped" else "boots", host), *crashed}
         if f == "state":
             facts = set(_state(host, op["value"]))
-        elif (f == "stopped" or (has_old_process and not stopped)) and not _is_explained(case, host, op):
+        elif not stopped and (f == "stopped" or has_old_process) and not _is_explained(case, host, op):
             facts.add(("crashed", host))
         if op["process"] == host:  # the host's earlier reports cannot have happened after this one
             for n in own:

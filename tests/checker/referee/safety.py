@@ -213,7 +213,8 @@ def evidence(case: Case) -> Iterator[Answer]:
         return
     for led in leaderships(case):
         host, established = led[0]["process"], _established(led)
-        ballots = _shown(led[: led.index(established[0])] if established else led, "votes") or _shown(led, "votes")
+        early = led[: led.index(established[0])] if established else led
+        ballots = _shown(early if any("votes" in op["value"].get("evidence", {}) for op in early) else led, "votes")
         voters = [sid for sid, vote, state in ballots if _is_vote_for(case.sids[host], vote, state)]
         if not established and ballots and False in _quorums(case, led, voters):
             yield OPEN

@@ -136,7 +136,9 @@ def linearizable_reads(case: Case) -> Iterator[Answer]:
             and not delay(case, invoke)
         ):
             asked = committed.keys() & op["value"][:1] if op["f"] == "read" else committed.keys()
-            missed = {value for value in asked - _returned(op) if committed[value]["time"] < invoke["time"]}
+            unseen = asked - _returned(op)
+            began_by = op["time"] if unseen and _is_ambiguous(case, invoke) else invoke["time"]
+            missed = {value for value in unseen if committed[value]["time"] < began_by}
             if missed and (
                 _is_ambiguous(case, invoke) or any(committed[value]["index"] > op["index"] for value in missed)
             ):
