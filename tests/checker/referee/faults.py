@@ -89,13 +89,17 @@ class Fault:
         """The effects that surely hold, and those that may."""
         _, done, may = [change for change in self.changes if change[0] <= time][-1]
         done = done if self.verified else frozenset()
-        oks = [(a["time"], b["time"]) for a, b in self.steps if b["type"] == "ok" and b["time"] <= time]
-        asked, since = max(oks, default=(inf, inf))
-        healed = {op["process"] for op in self.healed if asked <= latest(op) and earliest(op) <= time}
+        since = max((b["time"] for _, b in self.steps if b["type"] == "ok" and b["time"] <= time), default=inf)
+        healed = self.healed_by(time)
         starts = [op for op in self.starts if since <= op["time"] < self.until]
         started = {("down", op["process"]) for op in starts if earliest(op) <= time}
         back = {("down", op["process"]) for op in self.starts if since <= earliest(op) and latest(op) <= time}
         return frozenset(fact for fact in done - started if fact[1] not in healed), may - back - self._undone(may, time)
+
+    def healed_by(self, time: float) -> set[str]:
+        """The hosts that may have undone the last confirmed step by themselves."""
+        asked = [a for a, b in self.steps if b["type"] == "ok" and b["time"] <= time]
+        return {op["process"] for op in self.healed if asked and earliest(op) <= time and not _precedes(op, asked[-1])}
 
     def shutdowns(self) -> Iterator[tuple[str, Span]]:
         """From each request to stop a server gracefully until its exit. It still runs in that time."""
@@ -119,6 +123,11 @@ class Fault:
             for fact in facts
             if fact[0] not in ("down", "data", "unknown") and {fact[1], *hosts.intersection(fact[2:])} <= healed
         )
+
+
+def _precedes(report: Op, step: Op) -> bool:
+    """A report that the controller had received before it began a step is older, whatever its clock error."""
+    return bool(latest(report) < step["time"] or (report["index"] < step["index"] and report["time"] <= step["time"]))
 
 
 @lru_cache(maxsize=4)

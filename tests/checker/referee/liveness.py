@@ -252,7 +252,8 @@ def _boots(case: Case, host: str) -> Answer:
             for m in moments(case)
             if case.first <= m.since < min(case.stopping, case.last)
         )
-        return any(boots and length(wait) > case.boot for boots, wait in groupby(ticks, lambda tick: tick.duty))
+        boots = (list(wait) for is_booting, wait in groupby(ticks, lambda tick: tick.duty) if is_booting)
+        return any(length(boot) > grown(case, boot, case.boot) for boot in boots)
 
     def is_explained(moment: Moment) -> bool:
         return host in moment.members.outsiders or has(moment.may, host, "down", "paused", *GRAY)

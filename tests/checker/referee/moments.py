@@ -122,7 +122,7 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
         facts: set[Fact] = {("absent", host), ("stopped" if f == "stopped" else "boots", host), *crashed}
         if f == "state":
             facts = set(_state(host, op["value"]))
-        elif not stopped and (f == "stopped" or has_old_process) and not _is_explained(case, host, op):
+        elif not stopped and (f == "stopped" or ("boots", host) not in before) and not _is_explained(case, host, op):
             facts.add(("crashed", host))
         if op["process"] == host:  # the host's earlier reports cannot have happened after this one
             for n in own:
@@ -136,6 +136,7 @@ def _stand_ins(case: Case, host: str) -> Iterator[tuple[int, str]]:
     """The indexes of the nemesis's ops that stand in for a report of the host."""
     for fault in faults(case):
         kills = [op for op in fault.ops if op["type"] == "ok" and ("down", host) in fault.at(op["time"])[1]]
+        kills = [op for op in kills if host not in fault.healed_by(op["time"])]
         if not any(fault.since <= latest(op) and earliest(op) <= fault.until for op in case.those("stopped", by=host)):
             yield from ((op["index"], "stopped") for op in kills[:1])
         for op in fault.ops:
