@@ -27,7 +27,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from onethrone.checker.facts import services
-from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, StepFunction, sweep
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, StepFunction, sweep, union
 from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.history import Op
 from onethrone.checker.plural import join_with_and, plural
@@ -72,11 +72,14 @@ def shortage(table: Table, hosts: frozenset[str], since: int, until: int) -> Sho
     shares = _lost_shares(table, hosts, since, until)
     dense = _without_jitter(shares.where(lambda share: share >= MOST))
     stalls = [span for span in dense if _as_intervals(shares, *span).length_ns >= stall_ns]
-    lost = _as_intervals(shares, since, until)
-    for delay in delays(table, hosts, since, until):
-        rest = Intervals(lost.gaps(max(since, delay.earliest), min(until, delay.latest)))
-        # A busy host reports only its longest delay, and may have had many. A suspension is measured in full.
-        lost |= rest.within(since, rest.after(delay.longest_ns)) if delay.is_suspension else rest
+    own = delays(table, hosts, since, until)
+    # A busy host reports only its longest delay, and may have had many. A suspension is measured in full.
+    busy = Intervals((delay.earliest, delay.latest) for delay in own if not delay.is_suspension).within(since, until)
+    lost = busy | union(_as_intervals(shares, *span) for span in busy.gaps(since, until))
+    for delay in own:
+        if delay.is_suspension:
+            rest = Intervals(lost.gaps(max(since, delay.earliest), min(until, delay.latest)))
+            lost |= rest.within(since, rest.after(delay.longest_ns))
         if delay.longest_ns >= stall_ns:
             stalls.append((delay.earliest, delay.latest))
     return Shortage(table, hosts, since, until, lost, Intervals(stalls).within(since, until))

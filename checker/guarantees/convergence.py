@@ -230,7 +230,7 @@ def _converged_in(table: Table, phase: str) -> bool:
 
 def _after_last_fault(table: Table, phase: str) -> Iterator[Span]:
     """Yields, for each occurrence of a phase, the span from its last fault, membership change or repair to its end."""
-    starts = [op for fault in table.faults for op in fault.ops if (op.type, op.value.step) == ("invoke", "start")]
+    starts = [step.first for fault in table.faults for step in fault.steps if step.first.value.step == "start"]
     starts += [op for op in table.ops("reconfigure", "repaired") if op.type == "invoke" or op.f == "repaired"]
     for since, until, name in table.phases:
         if name == phase:
