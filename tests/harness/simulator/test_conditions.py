@@ -97,7 +97,8 @@ def test_background_noise_lasts_as_long_as_the_fault_phase_with_its_waits() -> N
 @pytest.mark.slow
 def test_background_noise_does_not_blame_a_correct_server() -> None:
     schedule = msgspec.structs.replace(SCHEDULE, faults=(KILL,))
-    parameters = SimulationParameters(resets=20.0, half_open=1.0)
+    # Generated runs have at most 1.5 resets per second. At 20, no leader lasts, and the run rightly fails.
+    parameters = SimulationParameters(resets=10.0, half_open=1.0)
     assert simulate(1, schedule=schedule, parameters=parameters).verdict.valid is True
 
 

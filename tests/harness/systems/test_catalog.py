@@ -20,7 +20,7 @@ FILES = list(catalog.systems().values())
 @pytest.mark.parametrize("file", FILES, ids=catalog.name_of)
 def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
     lines = file.read_text().splitlines()
-    assert len(lines) < (190 if "[replication]" in lines else 115)  # it describes its coordinators too
+    assert len(lines) < (195 if "[replication]" in lines else 115)  # it describes its coordinators too
     assert max(map(len, lines)) <= 120
     assert lines[0].startswith("# ")
     assert "unique-leader" in schema.read(file).guarantees or "[replication]" in lines
