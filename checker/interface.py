@@ -140,6 +140,8 @@ class Guarantee:
         is_about_cluster: False for a guarantee about the user's applications or services. No system declares it.
         election: The kind of election that it applies to.
         per_group: Whether `check` is called with the table of each group. Otherwise it gets the table of the whole run.
+        checks_only_best_case: Whether a late `ok` or a clock error can hide a finding from `check`. It is then repeated
+            without them before a run passes (`checker.exact_times`).
         deadline: Its deadline, if systems state one.
         accounts: Returns its part of the ledger of writes, even for a run that it does not apply to.
         stat_labels: Display labels for the keys of `Result.stats` that are not self-explanatory.
@@ -164,6 +166,7 @@ class Guarantee:
     is_about_cluster: bool = True
     election: ElectionKind = AMONG_SERVERS
     per_group: bool = True
+    checks_only_best_case: bool = False
     deadline: DeadlineSpec | None = None
     accounts: Callable[[Table], Iterable[Account]] = lambda _: ()
     stat_labels: Mapping[str, str] = field(default_factory=dict)

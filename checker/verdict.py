@@ -21,6 +21,7 @@ from onethrone.checker import (
     custom,
     dns_outages,
     downtime,
+    exact_times,
     fail_on,
     failovers,
     fault_impact,
@@ -437,7 +438,7 @@ def check_table(
     )
     valid = combine(result.valid for result in checked)
     if valid is True and not reasons:
-        reasons = _hidden_by_unverified_faults(table)
+        reasons = _hidden_by_unverified_faults(table) or _hidden_by_imprecise_times(table)
     is_otherwise_fine = valid is True and reasons in (
         [],
         [insufficient_testing.NOTHING_CHECKED],
@@ -519,17 +520,40 @@ def _fast_misses(table: Table, results: dict[str, Result]) -> list[ViolationReco
     return shortened_timeouts.misses(by_fast_deadlines.values(), results.values())
 
 
-def _hidden_by_unverified_faults(table: Table) -> list[Reason]:
-    """Returns a reason if a run that seems to pass would fail without the faults that no host ever confirmed."""
-    unverified = {
+def _unverified_faults(table: Table) -> dict[str, str]:
+    """Maps the ID of each fault that may have had an effect, but that no host ever confirmed, to its type."""
+    return {
         fault.name: fault.f for fault in table.faults if not fault.started and (fault.effects or fault.pending("fail"))
     }
+
+
+def _hidden_by_unverified_faults(table: Table) -> list[Reason]:
+    """Returns a reason if a run that seems to pass would fail without the faults that no host ever confirmed."""
+    unverified = _unverified_faults(table)
     if not unverified:
         return []
     without = tabulate(table.record, table.run, ignored_faults=unverified)
     results, _ = check_guarantees(without, catalog.guarantees_of(table.run.election).values())
     names = ", ".join(f"{fault_type} {name}" for name, fault_type in unverified.items())
-    why = f"a possible violation was not counted, because an unverified fault may have been active ({names})"
+    return _possible_violation(results, f"an unverified fault may have been active ({names})")
+
+
+def _hidden_by_imprecise_times(table: Table) -> list[Reason]:
+    """Returns a reason if a run that seems to pass does so only thanks to a late `ok` or a clock error."""
+    guarantees = exact_times.guarantees_to_repeat(table.run)
+    if not guarantees:
+        return []
+    exact = tabulate(exact_times.rewrite(table.record), table.run, ignored_faults=_unverified_faults(table))
+    results, _ = check_guarantees(exact, guarantees)
+    cause = "the time that the hosts took to confirm a fault, or the error of their clocks, may explain it"
+    # A second uncertainty, such as a CPU stall, may leave the finding unproven even with exact times.
+    unproven = _reasons_of([result for result in results.values() if result.affects_verdict])
+    return _possible_violation(results, cause) or [reason for reason in unproven if reason.time is not None]
+
+
+def _possible_violation(results: dict[str, Result], cause: str) -> list[Reason]:
+    """Returns a reason that quotes the worst violation, if any, in the results of a history without an uncertainty."""
+    why = f"a possible violation was not counted, because {cause}"
     return [
         Reason("uncertain", f"{why}. Observed: {one.message}", tuple(one.servers), one.guarantee, time=one.time)
         for one in worst_first(list(results.values()))[:1]

@@ -253,6 +253,7 @@ GUARANTEE = Guarantee(
     check=check,
     violation_types=(UNPROVOKED_FAILOVER, FAILOVER_UNDONE, WRITES_REJECTED),
     presumed=True,
+    checks_only_best_case=True,
     stat_labels={"unprovoked": "leaders lost without a reason"},
     condition="unstable cluster",
 )

@@ -115,6 +115,7 @@ GUARANTEE = Guarantee(
     election=THROUGH_LEASE,
     violation_types=(WORKED_AFTER_EXPIRY,),
     opt_in=True,
+    checks_only_best_case=True,
     stat_labels={
         "isolated_leaders": "leaders isolated for longer than the lease",
         "longest_late_s": "longest time working after the lease expired",

@@ -99,8 +99,6 @@ def outcomes(histories: Iterable[tuple[str, Ops]], folder: Path, salt: str = "")
         rng, worst = random.Random(name + salt), before.worst_first[0]
         servers = [host for host, entry in ops[0]["value"]["ensemble"].items() if entry.get("role") != "service"]
         for add in UNCERTAINTIES:
-            if (worst.guarantee, add) == ("lease-expiry", late_confirmation):
-                continue  # A known exception: the lease counts from the `ok`, since a correct holder may use all of it.
             since = rng.randint(max(2, (worst.since or worst.time) - SECOND), max(2, worst.time))
             until = min(rng.randint(since, max(since, worst.until or worst.time) + SECOND), ops[-1]["time"] - 1)
             host, changed = rng.choice([one for one in worst.servers if one in servers] or servers), copy.deepcopy(ops)

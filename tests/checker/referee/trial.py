@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.checker.referee import exits, leases, levels, lists, liveness, recovery, safety, stability, values
 from tests.checker.referee.answers import HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty, worst
-from tests.checker.referee.case import Case, read
+from tests.checker.referee.case import Case, Op, read
 from tests.checker.referee.faults import faults, with_effect
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.primaries.trial import primary_answers
@@ -69,7 +69,7 @@ def referee_answers(path: Path) -> dict[str, Answer]:
     for code in {code for name in rated for code in levels.CODES.get(name, ())}:
         reporting = [name for name in rated if code in levels.CODES.get(name, ())]
         answers[code] = worst(one.as_code(code) for name in reporting for one in rated[name])
-    outcome = worst([*outcomes.values(), _earned(run), _tested_for_fail_on(run)])
+    outcome = worst([*outcomes.values(), _earned(run), _tested_for_fail_on(run), *_with_exact_times(run)])
     return answers | {"verdict": levels.without_warnings(outcome), "outcome": outcome}
 
 
@@ -120,6 +120,24 @@ def _weakened(case: Case, name: str, answer: Answer) -> Answer:
     if case.run.get("speedup", 1) > 1 and name in ("mutual-exclusion", "lease-expiry"):
         return with_uncertainty(answer)
     return answer | UNCERTAIN if answer & VIOLATED and becomes_unreliable(case) else answer
+
+
+def _with_exact_times(run: Case) -> Iterator[Answer]:
+    """A run cannot pass if it would fail `lease-expiry` or `stability` with prompt `ok`s and no clock errors."""
+    name = "lease-expiry" if "lease" in run.run else "stability"
+    if name not in _enforced(run) or (name == "stability" and "warning_policy" not in run.run):
+        return
+    ops = list(_exact_ops(run))
+    for case in [Case(ops, group) for group in run.groups] or [Case(ops)]:
+        rated = (levels.rate(run.run, name, finding, is_enforced=True) for finding in _findings(case, name))
+        if levels.outcome(rated) == VIOLATED:
+            yield UNCERTAIN
+
+
+def _exact_ops(run: Case) -> Iterator[Op]:
+    steps = (step for fault in faults(run) for step in fault.steps)
+    times = {last["index"]: first["time"] for first, last in steps if last["type"] == "ok"}
+    return (op | {"time": times.get(op["index"], op["time"]), "time_error": 0} for op in run.file)
 
 
 def _tested_for_fail_on(case: Case) -> Answer:
