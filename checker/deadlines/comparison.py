@@ -65,13 +65,14 @@ class _Match(NamedTuple):
     """The times at which a rule applies to a gap."""
 
     rule: GapRule[Any]
+    label: str
     times: Intervals
     is_uncertainty: bool
 
     def term(self, times: Intervals, gap: Gap) -> GapTerm:
         """Returns the term of a sum that credits these times to the rule."""
         spans = times.within(*gap.span).spans
-        return GapTerm(self.rule.name, self.rule.label, times.length_ns, spans, self.is_uncertainty)
+        return GapTerm(self.rule.name, self.label, times.length_ns, spans, self.is_uncertainty)
 
 
 @cache
@@ -86,8 +87,12 @@ def _matches(table: Table, gap: Gap, effect: GapEffect, is_uncertainty: bool) ->
     for rule in _rules_for(gap_type, effect):
         if find := rule.uncertainty if is_uncertainty else rule.allowance:
             times = find(table, gap)
-            matches.append(_Match(rule, times if effect == "extends" else times.within(*gap.span), is_uncertainty))
-    return [match for match in matches if match.times]
+            if effect != "extends":
+                times = times.within(*gap.span)
+            if times:
+                label = rule.label if isinstance(rule.label, str) else rule.label(table)
+                matches.append(_Match(rule, label, times, is_uncertainty))
+    return matches
 
 
 def _split(gap: Gap, splits: list[_Match]) -> list[Span]:

@@ -98,7 +98,7 @@ class GapRule(Generic[G]):
         name: The rule's name in results and docs.
         applies_to: The type of gap. Subclasses get the rule too.
         effect: What its times do. A rule that subtracts or extends is asked about each piece that the splits leave.
-        label: What follows the length in a sum, such as "without a healthy majority".
+        label: What follows the length in a sum, such as "without a healthy majority". It may depend on the run.
         when: When it applies, for the docs. A reader must be able to predict the verdict from it.
         allowance: Returns the times at which it certainly applies. These can make a gap pass.
         uncertainty: Returns the times at which it possibly applies. These can only make a gap inconclusive.
@@ -108,7 +108,7 @@ class GapRule(Generic[G]):
     name: str
     applies_to: type[G]
     effect: GapEffect
-    label: str
+    label: str | Callable[[Table], str]
     when: str
     allowance: Callable[[Table, G], Intervals] | None = None
     uncertainty: Callable[[Table, G], Intervals] | None = None

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Self
 
 from onethrone.checker.deadlines.interface import Gap, GapRule, instants
-from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, expected_majority
+from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, conditions, expected_majority
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.results import Reason
@@ -68,7 +68,7 @@ RULES = (
         name="no-majority",
         applies_to=MajorityGap,
         effect="splits",
-        label="without a healthy majority",
+        label=lambda table: conditions(table, "sure").at(table.started_at).no_majority_label,
         when="Faults and booting servers leave no [healthy majority](#the-healthy-majority). If a crash or a pending "
         "membership change is the cause, that is an uncertainty.",
         allowance=lambda table, gap: gap.outside(where(gap.expected(table))),

@@ -107,6 +107,9 @@ class Conditions:
         offline: The hosts whose servers are down, paused or booting.
     """
 
+    no_majority_label = "without a healthy majority"
+    """How a sum describes the time in which `majority` is None."""
+
     def __init__(self, rules: Rules, facts: frozenset[Fact]) -> None:
         self.rules, self.facts = rules, facts
         self._by_kind: dict[str, list[Fact]] = defaultdict(list)
@@ -243,6 +246,8 @@ class PrimaryConditions(Conditions):
     majority counts as gray if a coordinator is degraded, or if a server that should lead has a bad link. An isolated
     replica disturbs nobody.
     """
+
+    no_majority_label = "in which no failover was due"  # Most servers may well be healthy at such a time.
 
     def __init__(self, rules: Rules, facts: frozenset[Fact]) -> None:
         super().__init__(rules, facts)

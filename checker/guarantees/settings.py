@@ -319,8 +319,9 @@ def _check_required_replicas(table: Table, settings: Replication, findings: Sett
             attempts = _writes_to(table, primary, since + grace_ns, until)
             oks = [answer for _, answer in attempts if answer and answer.type == "ok" and answer.time < until]
             if oks:
+                # Writes in the grace period, or before a new primary first reported its role, are not counted.
                 message = (
-                    f"{primary} acknowledged {plural(len(oks), 'write')} while it could reach {lacking}, "
+                    f"{primary} acknowledged at least {plural(len(oks), 'write')} while it could reach {lacking}, "
                     f"the last one {_duration(oks[-1].time - since)} after it lost contact"
                 )
                 ops = [table.ops_around(since, since)[0], oks[0].index, oks[-1].index]
@@ -527,7 +528,7 @@ def _did_not_work(phrases: Phrases) -> str:
     what = {
         FAILSAFE_DEMOTION.code: "did not stay primary without the DCS",
         INELIGIBLE_PROMOTED.code: "was promoted",
-        UNREPLICATED_WRITE.code: f"acknowledged {write_count} without enough replicas",
+        UNREPLICATED_WRITE.code: f"acknowledged at least {write_count} without enough replicas",
         STALE_PROMOTION.code: f"was promoted although it lacked {write_count}",
         NOT_REWOUND.code: "never rejoined after it was replaced",
     }[worst.code]

@@ -19,6 +19,7 @@ from onethrone.harness.report.conclusion import conclusion
 from tests.checker.comparison import GENERATORS
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.long_histories import EVERYONE, checked, led
+from tests.checker.primary_builder import LOCK, PrimaryHistoryBuilder
 from tests.support.paths import ROOT
 
 
@@ -58,6 +59,18 @@ def test_every_verdict_shows_its_sum(elected_at: int, is_busy: bool, outcome: st
     assert expected in render(verdict)
     bar = gap_data(verdict.gaps, {})[0]
     assert (bar["text"], bar["allowed"]) == (expected, [[3_000_000, 6_000_000]])
+
+
+def test_a_booting_primary_is_not_called_the_lack_of_a_majority(tmp_path: Path) -> None:
+    """Two of three servers are healthy throughout, but n1 may still hold the lock while it boots."""
+    builder = PrimaryHistoryBuilder(3, **LOCK)
+    builder.kill("n1", 10, 12)
+    builder.promote("n2", 16)
+    builder.streams("n3", "n2", 16.1)
+    builder.streams("n1", "n2", 17)
+    sums = " ".join(gap.describe() for gap in builder.finish().check(tmp_path).gaps)
+    assert "without a healthy majority" not in sums
+    assert "in which no failover was due" in sums
 
 
 def test_a_near_miss_is_visible_in_the_rounded_sum(tmp_path: Path) -> None:

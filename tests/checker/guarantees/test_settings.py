@@ -105,6 +105,18 @@ def test_a_primary_acknowledges_nothing_without_its_replicas(
     assert status(builder.finish().check(tmp_path)) == expected
 
 
+def test_the_count_of_unreplicated_writes_is_a_lower_bound(tmp_path: Path) -> None:
+    """The writes of the grace period had no replica either, but they prove nothing and are not counted."""
+    builder = PrimaryHistoryBuilder(3, **MIN_REPLICAS)
+    builder.hit(partition("n1", "n2 n3"), 10, 30)
+    builder.writes("n1", 1, 1, 30)
+    verdict = builder.finish().check(tmp_path)
+    (violation,) = verdict.violations
+    claim = f"n1 acknowledged at least {violation.numbers['writes']} writes"
+    assert f"{claim} while it could reach no replica" in violation.message
+    assert f"{claim} without enough replicas" in conclusion(tmp_path, verdict)
+
+
 def test_an_assumed_lag_only_gives_a_warning(tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder(replicas_required=1)
     builder.hit(partition("n1", "n2"), 10, 30)
