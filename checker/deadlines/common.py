@@ -68,6 +68,12 @@ def _longest(uncertainties: Iterable[Uncertainty], gap: Gap) -> Reason:
     return max(uncertainties, key=lambda one: min(one.until, gap.until) - max(one.since, gap.since)).reason
 
 
+def _unconfirmed_minor_faults(table: Table, gap: Gap) -> Intervals:
+    """Returns the extension that possible minor faults add to that of the certain ones."""
+    certain_ns = sizes.allowed_ns(table, gap.deadline_ns, *gap.span, "sure")
+    return gap.extra(max(0, sizes.allowed_ns(table, gap.deadline_ns, *gap.span, "may") - certain_ns))
+
+
 RULES = (
     GapRule(
         name="minor-faults",
@@ -76,7 +82,9 @@ RULES = (
         label="for minor faults",
         when="A [minor fault](#fault-severity) is active at some time in the piece. Packet loss adds 1 s, a delay adds "
         "20 times that delay, and clock drift adds that share of the deadline.",
-        allowance=lambda table, gap: gap.extra(sizes.allowed_ns(table, gap.deadline_ns, *gap.span)),
+        allowance=lambda table, gap: gap.extra(sizes.allowed_ns(table, gap.deadline_ns, *gap.span, "sure")),
+        uncertainty=_unconfirmed_minor_faults,
+        reason=lambda _table, _gap: Reason("uncertain", "an unconfirmed minor fault may have been active"),
     ),
     GapRule(
         name="timing-error",

@@ -134,11 +134,11 @@ def facts(table: Table) -> Rows:
 
 
 @derived
-def _greatest(table: Table) -> StepFunction[Size]:
+def _greatest(table: Table, view: View) -> StepFunction[Size]:
     """Returns the greatest loss, delay and drift that minor faults cause anywhere in the cluster, at each instant."""
     spans = defaultdict(list)
     for causes in set(_causes(table).values()):
-        for since, until, size in _small_sums(table, causes, "may"):
+        for since, until, size in _small_sums(table, causes, view):
             spans[size or Size()].append((since, until))
     return sweep({size: Intervals(own) for size, own in spans.items()}, _maximum)
 
@@ -149,6 +149,6 @@ def _maximum(sizes: Collection[Size]) -> Size:
     return Size(max(one.loss for one in sizes), max(one.delay_s for one in sizes), max(one.drift for one in sizes))
 
 
-def allowed_ns(table: Table, deadline_ns: int, since: int, until: int) -> int:
+def allowed_ns(table: Table, deadline_ns: int, since: int, until: int, view: View) -> int:
     """Returns the longest extension of `deadline_ns` that minor faults justify between `since` and `until`."""
-    return max(added_ns(size, deadline_ns) for _, _, size in _greatest(table.root).within(since, until + 1))
+    return max(added_ns(size, deadline_ns) for _, _, size in _greatest(table.root, view).within(since, until + 1))

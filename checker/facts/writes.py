@@ -129,7 +129,7 @@ def load(table: Table) -> Intervals:
         (read.time, next((op.time for op in _from(ops, read.index) if op.type == "invoke"), FOREVER))
         for read in clients.final_invokes(table)
     ]
-    return Intervals([(ops[0].time, FOREVER)]) - Intervals(breaks)
+    return Intervals([(min(map(_time, ops)), FOREVER)]) - Intervals(breaks)
 
 
 def _from(ops: list[Op], index: int) -> Iterator[Op]:

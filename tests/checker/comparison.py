@@ -106,6 +106,7 @@ def shrink(history: RandomHistory, kind: Kind, path: Path) -> RandomHistory:
     if "replication" in history.ops[0]["value"]:  # The referee for primaries only reads complete histories.
         history.write(path)
         return history
+    history = _without_blocks(history, lambda smaller: kind in compare(smaller, path)[1])
     while True:
         for smaller in shrinks(history):
             if kind in compare(smaller, path)[1]:
@@ -114,6 +115,16 @@ def shrink(history: RandomHistory, kind: Kind, path: Path) -> RandomHistory:
         else:
             history.write(path)
             return history
+
+
+def _without_blocks(history: RandomHistory, disagrees: Callable[[RandomHistory], bool]) -> RandomHistory:
+    """Drops most of the needless ops in one pass for each block size, which is much faster than `shrinks`."""
+    size = len(history.ops)
+    while size := size // 2:
+        for first in range(len(history.ops) - size, 0, -size):
+            if disagrees(smaller := history.without(range(first, first + size))):
+                history = smaller
+    return history
 
 
 Counts = Counter[tuple[str, str]]

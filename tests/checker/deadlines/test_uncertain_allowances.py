@@ -50,3 +50,17 @@ def test_the_boot_of_a_candidate(works_at: int, outcome: str, tmp_path: Path) ->
     builder.works("n3", works_at, 90, lead=True)
     blur_restarts(builder, 2)
     assert builder.finish(90).check(tmp_path).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("follows_at", "is_verified", "outcome"),
+    [(24.5, False, "passed"), (25.5, True, "passed"), (25.5, False, "uncertain"), (26.5, False, "not-following")],
+)
+def test_the_extension_for_a_minor_fault(follows_at: float, is_verified: bool, outcome: str, tmp_path: Path) -> None:
+    builder = led(bounds={"convergence_s": 5})
+    builder.fault("f9", "loss", [{"degraded": {"n1": ["n2"]}}], 19, 30, size={"loss": 0.001})
+    if not is_verified:
+        next(op for op in builder.ops if (op.f, op.type) == ("loss", "ok")).type = "info"
+    builder.state("n1", at=20)
+    builder.follow("n1", "n3", 1, follows_at)
+    assert answer(checked(builder, tmp_path, epoch=1)) == outcome

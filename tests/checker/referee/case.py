@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection
-from itertools import combinations
+from functools import cached_property
+from itertools import combinations, takewhile
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -122,6 +123,13 @@ class Case:
         stream = self.end.get("streams", {}).get(host, {})
         return "sent" not in stream or stream["sent"] != stream.get("received")
 
+    @cached_property
+    def gets_writes(self) -> bool:
+        """Whether the clients' writes count for this group."""
+        setup = takewhile(lambda op: op["f"] != "phase", self.file)
+        created = [*self.run.get("groups", ()), *(op["value"]["group"] for op in setup if op["f"] == "group")]
+        return not self.group or self.group in created[-1:]
+
     def hosts(self, *roles: str) -> list[str]:
         return [host for host, role in self.roles.items() if role in roles]
 
@@ -129,7 +137,9 @@ class Case:
         return [op for op in self.ops if op["f"] in fs and by in (None, op["process"]) and op["process"] != "nemesis"]
 
     def latest_by_order(self, report: Op) -> int:
-        """A report cannot have happened after a later report of its host."""
+        """A report cannot have happened after a later report of its host, unless their order is in doubt."""
+        if report["process"] in self.disordered:
+            return latest(report)
         own = self.those(*LIFE, by=report["process"])
         return min(map(latest, own[own.index(report) :]))
 

@@ -93,8 +93,13 @@ class Fault:
         healed = self.healed_by(time)
         starts = [op for op in self.starts if since <= op["time"] < self.until]
         started = {("down", op["process"]) for op in starts if earliest(op) <= time}
-        back = {("down", op["process"]) for op in self.starts if since <= earliest(op) and latest(op) <= time}
+        asked = max([since, *(a["time"] for a, _ in self._applying() if a["time"] <= time)])
+        back = {("down", op["process"]) for op in self.starts if asked <= earliest(op) and latest(op) <= time}
         return frozenset(fact for fact in done - started if fact[1] not in healed), may - back - self._undone(may, time)
+
+    def _applying(self) -> list[tuple[Op, Op]]:
+        """The steps that may have applied an effect."""
+        return [(a, b) for a, b in self.steps if a["value"]["step"] != "stop" and b["type"] != "fail"]
 
     def healed_by(self, time: float) -> set[str]:
         """The hosts that may have undone the last confirmed step by themselves."""
@@ -110,8 +115,7 @@ class Fault:
 
     def _undone(self, facts: Facts, time: float) -> Facts:
         """The effects that are surely gone, since their hosts healed them and no step can have applied them again."""
-        steps = [(a, b) for a, b in self.steps if a["value"]["step"] != "stop" and b["type"] != "fail"]
-        begun = [b for a, b in steps if a["time"] <= time]
+        begun = [b for a, b in self._applying() if a["time"] <= time]
         healed = {
             op["process"]
             for op in self.healed
@@ -152,18 +156,24 @@ def with_effect(case: Case, *kinds: str) -> list[Fault]:
     return [fault for fault in faults(case) if any(fact[0] in kinds for fact in fault.effects)]
 
 
-def effects_at(case: Case, time: float) -> tuple[set[Fact], set[Fact], list[Op]]:
-    """The effects that surely hold, those that may, and the sizes of the small ones, which are neither."""
+def effects_at(case: Case, time: float) -> tuple[set[Fact], set[Fact], list[Op], list[Op]]:
+    """The large effects that surely hold and those that may, and then the same for the sizes of the small ones."""
     active = [(fault, *fault.at(time)) for fault in faults(case) if fault.since <= time < fault.until]
-    sure, may = {f for _, some, _ in active for f in some}, {f for _, _, some in active for f in some}
-    small = {}
-    for fact in may:
-        sizes = [fault.value.get("size") for fault, _, some in active if fact in some]
+    sure, surely_small = _by_size(case, [(fault, some) for fault, some, _ in active])
+    may, small = _by_size(case, [(fault, some) for fault, _, some in active])
+    return sure, may, surely_small, small
+
+
+def _by_size(case: Case, active: list[tuple[Fault, Facts]]) -> tuple[set[Fact], list[Op]]:
+    """The large effects of these faults together, and the sizes of the small ones."""
+    facts, small = {fact for _, some in active for fact in some}, {}
+    for fact in facts:
+        sizes = [fault.value.get("size") for fault, some in active if fact in some]
         if fact[0] in SIZED and None not in sizes:
             total = {name: sum(size.get(name, 0) for size in sizes if size) for name in ("loss", "delay_s", "drift")}
             if _is_small(case, total):
                 small[fact] = total
-    return sure - small.keys(), may - small.keys(), list(small.values())
+    return facts - small.keys(), list(small.values())
 
 
 def _is_small(case: Case, size: Op) -> bool:

@@ -86,7 +86,8 @@ def _leaders(case: Case, moment: Moment, reading: str) -> Hosts:
 
 
 def _acks(case: Case) -> list[int]:
-    return [op["time"] for op in case.clients if op["f"] in ("create", "append") and op["type"] == "ok"]
+    ops = case.clients if case.gets_writes else []
+    return [op["time"] for op in ops if op["f"] in ("create", "append") and op["type"] == "ok"]
 
 
 @lru_cache(maxsize=8)
@@ -253,7 +254,7 @@ def _boots(case: Case, host: str) -> Answer:
             if case.first <= m.since < min(case.stopping, case.last)
         )
         boots = (list(wait) for is_booting, wait in groupby(ticks, lambda tick: tick.duty) if is_booting)
-        return any(length(boot) > grown(case, boot, case.boot) for boot in boots)
+        return any(length(boot) > grown(case, boot, case.boot, is_best_case=surely) for boot in boots)
 
     def is_explained(moment: Moment) -> bool:
         return host in moment.members.outsiders or has(moment.may, host, "down", "paused", *GRAY)
@@ -319,7 +320,7 @@ def _is_surely_reported(case: Case, wait: Wait) -> bool:
 
 def _not_serving(case: Case) -> Iterator[Answer | Finding]:
     acks, deadline = _acks(case), case.convergence + case.timeout
-    if not any(op["f"] in ATTEMPTS for op in case.clients):
+    if not case.gets_writes or not any(op["f"] in ATTEMPTS for op in case.clients):
         return
     if not acks:
         yield NOT_VIOLATED

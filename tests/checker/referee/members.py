@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from itertools import product, takewhile
+from itertools import pairwise, product, takewhile
 from math import inf
 from typing import NamedTuple
 
@@ -139,11 +139,17 @@ class Changes:
             if down in fault.at(at)[0] and not any(at < op["time"] <= time for op in starts)
         )
 
+    def _is_dated_as_stopped(self, host: str, time: float) -> bool:
+        """The recorded time of an exit counts, even if a clock error dates an earlier report of the host after it."""
+        reports = [*self.case.those("started", "stopped", by=host), {"time": inf}]
+        return any(one["f"] == "stopped" and one["time"] <= time < two["time"] for one, two in pairwise(reports))
+
     def _decide(self, name: str, time: float) -> None:
         change = self.undecided[name]
         roles = self.roles | {change["host"]: change["role"]}
         listing = {host for host, role in change["lists"].items() if role == change["role"]}
         awaited = {host for host in self.running - self._removed() - listing if not self._died_silently(host, time)}
+        awaited = {host for host in awaited if not self._is_dated_as_stopped(host, time)}
         own = {change["host"]}
         after = [old | own if change["role"] == "voter" else old - own for old in self._now().configurations]
         after = [voters - (self._removed() - listing) for voters in after]

@@ -18,6 +18,7 @@ class Moment(NamedTuple):
     until: float
     sure: Facts
     may: Facts
+    surely_small: list[Op]
     small: list[Op]
     members: Members
 
@@ -33,14 +34,16 @@ def moments(case: Case) -> list[Moment]:
     reports += [row for host in case.roles for row in _closed_ports(case, host)]
     reports += [(("stopping", host), span, span) for fault in faults(case) for host, span in fault.shutdowns()]
     times |= {span[0] for _, span, _ in reports if span[0] > -inf}
+    times |= {until for _, _, (since, until) in reports if until - since == 1}
     found, killed = [], set[Fact]()
     for since, until in pairwise(sorted(time for time in times if time <= case.last + 1)):
-        sure, may, small = effects_at(case, since)
+        sure, may, surely_small, small = effects_at(case, since)
         killed |= {("unheard", fact[1]) for fact in sure if fact[0] == "down"}
         may |= {fact for fact, _, (begin, end) in reports if begin <= since < end} - killed
         sure |= {fact for fact, (begin, end), _ in reports if begin <= since < end} - killed
         may |= set(_unexplained_absences(case, sure, may, since))
-        found.append(Moment(since, until, frozenset(sure), frozenset(may), small, changes(case).at(since)))
+        members = changes(case).at(since)
+        found.append(Moment(since, until, frozenset(sure), frozenset(may), surely_small, small, members))
     return found
 
 
@@ -94,13 +97,13 @@ def _reported(case: Case, host: str) -> list[tuple[Fact, Span, Span]]:
     for n, (early, late, facts) in enumerate(said):
         for fact in facts - said[n - 1][2]:
             end = next(report for report in said[n:] if fact not in report[2])
-            rows.append((fact, (late, end[0]), (early, end[1])))
+            rows.append((fact, (late, end[0]), (early, max(end[1], early + 1))))
     return rows
 
 
 def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
     """The earliest and the latest time of each report, and what holds after it."""
-    at_first: set[Fact] = {("absent", host), ("unheard", host), ("boots" if case.ran_before(host) else "stopped", host)}
+    at_first: set[Fact] = {("absent", host), ("unheard", host), ("boots" if _ran(case, host) else "stopped", host)}
     said = [(-inf, -inf, at_first)]
     own: list[int] = []
     stand_ins = dict(_stand_ins(case, host))
@@ -130,6 +133,14 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
             own.append(len(said))
         said.append((earliest(op), latest(op), facts))
     return said
+
+
+def _ran(case: Case, host: str) -> bool:
+    """Whether the server was running when the history began. A kill before its first report shows that, too."""
+    kills = {index for index, f in _stand_ins(case, host) if f == "stopped"}
+    first = min((op["time"] for op in case.those(*LIFE, by=host)[:1]), default=inf)
+    was_killed = any(op["index"] in kills and op["time"] <= first for op in case.ops)
+    return case.ran_before(host) or (was_killed and case.roles[host] != "spare")
 
 
 def _stand_ins(case: Case, host: str) -> Iterator[tuple[int, str]]:
@@ -239,7 +250,8 @@ def expected(case: Case, facts: Facts, may: Facts, members: Members) -> Majority
     }
     ignored |= {fact for fact in facts if fact[0] in ("degraded", "clock", "disk") and "known_limits" not in case.run}
     found = majority(case, facts - ignored, members)
-    if not found and not any(fact[0] in ("down", "paused", *GRAY, *OF_LINKS) for fact in facts) and members.changing:
+    changes_quorum = members.voters != members.sure_voters - members.joining
+    if not found and not any(fact[0] in ("down", "paused", *GRAY, *OF_LINKS) for fact in facts) and changes_quorum:
         return Majority(members.decided, frozenset(), frozenset())
     return found and Majority(
         found.hosts & members.decided, frozenset(), found.lingering - members.decided, _among(found, members.decided)

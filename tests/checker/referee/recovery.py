@@ -143,23 +143,24 @@ def _is_miss(case: Case, invoke: Op, op: Op) -> bool:
     return bool(op["type"] != "ok")
 
 
-def _found_at(case: Case, op: Op) -> float:
-    """When the value was committed that a read found, or -inf."""
-    has_found = (op["f"], op["type"]) == ("read", "ok") and op["value"][1] in values.commits(case)
-    return float(values.commits(case)[op["value"][1]]["time"]) if has_found else -inf
+def _found_at(case: Case, invoke: Op | None, op: Op) -> float:
+    """When the value was committed that a read found, if that was before the read began, or else -inf."""
+    commit = values.commits(case).get(op["value"][1]) if (op["f"], op["type"]) == ("read", "ok") else None
+    return float(commit["time"]) if commit and invoke and commit["time"] < invoke["time"] else -inf
 
 
 def _backlogs(case: Case, host: str) -> Iterator[tuple[list[Call], bool]]:
     """The misses from the first one until the host shows a value that was current then, and whether it did."""
     # A confirmed fault ends a series, too.
     calls = [(i, op) for i, op in case.calls("read", "read-all", "connect") if i and i.get("server") == host]
-    calls.sort(key=lambda call: call[1]["time"] if _found_at(case, call[1]) > -inf else call[0]["time"])
+    calls.sort(key=lambda call: call[1]["time"] if _found_at(case, *call) > -inf else call[0]["time"])
     for span in healed(case, surely=False) if any(_is_miss(case, *call) for call in calls) else ():
         series: list[Call] = []
         current = -inf
         for invoke, op in (call for call in calls if is_in(call[0]["time"], [span])):
             if not _is_miss(case, invoke, op):
-                if series and (_found_at(case, op) >= current > -inf or (invoke, op) in values.final_reads(case)):
+                is_current = _found_at(case, invoke, op) >= current > -inf
+                if series and (is_current or (invoke, op) in values.final_reads(case)):
                     yield series, True
                     series = []
             elif is_in(invoke["time"], serving(case, host, surely=False)):
@@ -174,9 +175,9 @@ def _backlogs(case: Case, host: str) -> Iterator[tuple[list[Call], bool]]:
 def _progress(case: Case, host: str, series: list[Call]) -> Iterator[float]:
     """When the host found a value as new as one that it had missed, or listed more than before."""
     missed = inf
-    for _, op in case.calls("read"):
+    for invoke, op in case.calls("read"):
         if op.get("server") == host and series[0][0]["time"] <= op["time"] <= series[-1][1]["time"]:
-            if _found_at(case, op) >= missed:
+            if _found_at(case, invoke, op) >= missed:
                 missed = inf
                 yield op["time"]
             elif op["type"] == "ok" and op["value"][1] is None and op["value"][0] in values.commits(case):

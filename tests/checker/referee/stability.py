@@ -210,7 +210,8 @@ def _may_be_deposed(case: Case, loss: Loss, previous: Loss | None, *, surely: bo
 def _was_outvoted(case: Case, loss: Loss) -> bool:
     since = latest(loss.tenure.began)
     acks = [op["time"] for op in case.clients if op["f"] in ("create", "append") and op["type"] == "ok"]
-    return loss.since - since < case.detection and not any(since <= time < loss.since for time in acks)
+    has_written = case.gets_writes and any(since <= time < loss.since for time in acks)
+    return loss.since - since < case.detection and not has_written
 
 
 def _unprovoked(case: Case, *, surely: bool) -> list[Span]:

@@ -11,7 +11,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from tests.checker.referee import cpu
-from tests.checker.referee.case import SECOND, Case, Span, ns
+from tests.checker.referee.case import SECOND, Case, Op, Span, ns
 from tests.checker.referee.faults import allowances, faults, steps
 from tests.checker.referee.members import Hosts, changes
 from tests.checker.referee.moments import Moment
@@ -48,13 +48,14 @@ def length(ticks: Iterable[Tick]) -> float:
     return sum(tick.moment.until - tick.moment.since for tick in ticks if tick.runs)
 
 
-def grown(case: Case, wait: Wait, deadline: float) -> float:
-    def added(moment: Moment) -> float:
-        most = {name: max((size[name] for size in moment.small), default=0) for name in ("loss", "delay_s", "drift")}
+def grown(case: Case, wait: Wait, deadline: float, *, is_best_case: bool = True) -> float:
+    def added(sizes: list[Op]) -> float:
+        most = {name: max((size[name] for size in sizes), default=0) for name in ("loss", "delay_s", "drift")}
         return SECOND * (most["loss"] > 0) + ns(20 * most["delay_s"]) + most["drift"] * deadline
 
     allowed = [span for hosts, span in allowances(case) if len(wait[0].hosts) > 1 and hosts <= wait[0].hosts]
-    return deadline + max(added(tick.moment) for tick in wait) + length(t for t in wait if within(t.moment, allowed))
+    minor = [tick.moment.surely_small for tick in wait] + [tick.moment.small for tick in wait if is_best_case]
+    return deadline + max(map(added, minor)) + length(t for t in wait if within(t.moment, allowed))
 
 
 def is_unobserved(case: Case, *hosts: str) -> bool:
@@ -89,4 +90,4 @@ def late_in_best_case(
 
 def late_in_worst_case(case: Case, ticks: Iterable[Tick], deadline: float) -> Iterator[Wait]:
     """The pieces that exceed the deadline after the allowances alone."""
-    return (wait for wait in waits(case, ticks) if length(wait) > grown(case, wait, deadline))
+    return (wait for wait in waits(case, ticks) if length(wait) > grown(case, wait, deadline, is_best_case=False))
