@@ -85,6 +85,7 @@ def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) ->
         pytest.param("members", 41171, id="an added server joins and exits before all voters list it"),
         pytest.param("members", 41188, id="a removed server exits while it is being added back"),
         pytest.param("members", 53192, id="an exit is dated before its server rejoined"),
+        pytest.param("members", 8000229, id="a disk reading arrives after the request to empty that disk"),
         pytest.param("recoveries", 146, id="the host of an observer has a problem"),
         pytest.param("leases", 10090, id="a lower token appears without a new request"),
     ],

@@ -28,13 +28,14 @@ def servers(case: Case) -> Iterator[list[Op]]:
 
 
 def _new_starts(case: Case, host: str) -> Iterator[int]:
-    emptied = False
+    emptied, seen = False, set()
     for op in case.file:
         if op["f"] == "reconfigure" and op["value"]["host"] == host and op["value"].get("empty"):
-            emptied = op["type"] == "invoke" or (emptied and op["type"] != "fail")
-        elif emptied and (op["process"], op["f"]) == (host, "started"):
+            emptied = (emptied or op["value"]["change"] not in seen) and op["type"] != "fail"
+            seen.add(op["value"]["change"])
+        elif emptied and op["process"] == host and op["f"] in ("started", "stored"):
             yield op["index"]
-            emptied = False
+            emptied = op["f"] == "stored"
 
 
 def leaderships(case: Case) -> Iterator[list[Op]]:
