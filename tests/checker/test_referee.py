@@ -72,6 +72,7 @@ def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) ->
         pytest.param("servers", 912, id="the accepted epoch on disk is below a reported current epoch"),
         pytest.param("servers", 30008, id="a leader sees a later epoch only after it has resumed"),
         pytest.param("servers", 30093, id="no voter of a group ever runs"),
+        pytest.param("servers", 7000291, id="a start is dated after its own exit"),
         pytest.param("members", 55, id="servers wait for a CPU around a standstill"),
         pytest.param("members", 82, id="a read is dated after the end"),
         pytest.param("members", 462, id="the first start of a spare is lost"),

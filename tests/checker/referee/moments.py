@@ -109,7 +109,7 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
     stand_ins = dict(_stand_ins(case, host))
     restarts = [op["time"] for op in case.ops if stand_ins.get(op["index"]) == "started"]
     starts = case.those("started", by=host)
-    restarts = [time for time in restarts if not any(earliest(op) <= time <= latest(op) for op in starts)]
+    restarts = [time for time in restarts if not any(earliest(op) <= time <= _started_by(case, op) for op in starts)]
     for op in case.ops:
         f, before = op["f"] if op["process"] == host else stand_ins.get(op["index"]), said[-1][2]
         stopped, crashed = ("stopped", host) in before, before & {("crashed", host)}
@@ -133,6 +133,12 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
             own.append(len(said))
         said.append((earliest(op), latest(op), facts))
     return said
+
+
+def _started_by(case: Case, start: Op) -> int:
+    """A process cannot have started after its own exit."""
+    own = case.those("started", "stopped", by=start["process"])
+    return min(map(latest, own[own.index(start) :]))
 
 
 def _ran(case: Case, host: str) -> bool:
