@@ -74,7 +74,7 @@ coverage-report:
 	done
 	@printf '%-21s ' total; $(BIN)/coverage report --format=total --fail-under $(COVERAGE_FLOOR)
 
-MODULE ?= checker/quorums.py
+MODULE ?= checker/model/quorums.py
 TESTS ?= tests/checker/test_quorums.py
 
 # mutmut derives module names from paths, so it gets a copy in which the links of onethrone/ are real folders.

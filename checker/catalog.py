@@ -19,36 +19,36 @@ from types import ModuleType
 from typing import get_args
 
 from onethrone import _old_names
-from onethrone.checker import synonyms
-from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.interface import Category, Guarantee, ViolationType
-from onethrone.checker.results import Severity
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.model.results import Severity
+from onethrone.checker.text import synonyms
 
 MODULES = (
-    "guarantees.unique_leader",
-    "guarantees.epochs",
-    "guarantees.votes",
-    "guarantees.stored",
-    "guarantees.leader_history",
-    "guarantees.durability",
-    "guarantees.application_writes",
-    "guarantees.linearizable_reads",
-    "guarantees.linearizable",
-    "guarantees.evidence",
-    "guarantees.no_crash",
-    "guarantees.settings",
-    "guarantees.convergence",
-    "guarantees.gray_failures",
-    "guarantees.stepping_down",
-    "guarantees.availability",
-    "guarantees.application_recovery",
-    "guarantees.catch_up",
-    "guarantees.stability",
-    "guarantees.service_recovery",
-    "leases.mutual_exclusion",
-    "leases.fencing_tokens",
-    "leases.lease_expiry",
-    "leases.failover",
+    "checker.guarantees.unique_leader",
+    "checker.guarantees.epochs",
+    "checker.guarantees.votes",
+    "checker.guarantees.stored",
+    "checker.guarantees.leader_history",
+    "checker.guarantees.durability",
+    "plugins.applications.checker.application_writes",
+    "checker.guarantees.linearizable_reads",
+    "checker.guarantees.linearizable",
+    "checker.guarantees.evidence",
+    "checker.guarantees.no_crash",
+    "plugins.failover_settings.guarantee",
+    "checker.guarantees.convergence",
+    "checker.guarantees.gray_failures",
+    "checker.guarantees.stepping_down",
+    "checker.guarantees.availability",
+    "plugins.applications.checker.application_recovery",
+    "checker.guarantees.catch_up",
+    "checker.guarantees.stability",
+    "checker.guarantees.service_recovery",
+    "plugins.leases.checker.mutual_exclusion",
+    "plugins.leases.checker.fencing_tokens",
+    "plugins.leases.checker.lease_expiry",
+    "plugins.leases.checker.failover",
 )
 """The modules in `checker` that declare a guarantee. Results of the same category are listed in this order."""
 
@@ -70,7 +70,7 @@ def guarantees() -> Mapping[str, Guarantee]:
     Raises:
         ValueError: A declaration is incomplete, or a name or a code is declared twice.
     """
-    declared = [_declared_in(import_module(f"onethrone.checker.{module}")) for module in MODULES]
+    declared = [_declared_in(import_module(f"onethrone.{module}")) for module in MODULES]
     names = [guarantee.name for guarantee in declared]
     codes = [kind.code for guarantee in declared for kind in guarantee.violation_types if not kind.causes]
     codes += {kind.code for guarantee in declared for kind in guarantee.violation_types if kind.causes}

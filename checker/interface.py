@@ -4,8 +4,8 @@ A `Guarantee` holds everything that the rest of Onethrone knows about it: its na
 violation types, and its sentences. `checker.catalog` lists the modules. Verdicts, reports, campaigns, system files and
 `onethrone list` all take what they need from there.
 
-Its `check` is a pure function from the table of facts to a result. It reports through `checker.findings`, and measures
-time with `checker.deadlines`.
+Its `check` is a pure function from the table of facts to a result. It reports through `checker.violations.findings`,
+and measures time with `checker.deadlines`.
 
 An incomplete or inconsistent declaration raises an error when its module is imported. CONTRIBUTING.md, "Add a
 guarantee", has a complete example.
@@ -18,13 +18,13 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, get_args
 
-from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.facts.table import Table
-from onethrone.checker.ledger import Account
-from onethrone.checker.results import Result, Severity, ViolationRecord
-from onethrone.checker.schema import RunOp
-from onethrone.checker.vocabulary import ZAB
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.model.ledger import Account
+from onethrone.checker.model.results import Result, Severity, ViolationRecord
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.wording import GuaranteeSummary, Phrases
+from onethrone.checker.text.vocabulary import ZAB
 
 Category = Literal["safety", "liveness"]
 """Safety: something bad happened, and nothing can undo it. Liveness: something did not happen within a deadline."""
@@ -47,7 +47,7 @@ Need = Literal[
 """
 
 DataFaultRule = Literal["forgotten state", "second leader", "outdated leader", "corrupt read", "outage", "refusal"]
-"""How a fault that changed a server's data can explain a violation (`checker.fault_impact`)."""
+"""How a fault that changed a server's data can explain a violation (`checker.violations.fault_impact`)."""
 
 
 class DeadlineSpec(NamedTuple):
@@ -60,7 +60,10 @@ class DeadlineSpec(NamedTuple):
 
 
 class Requirement(NamedTuple):
-    """What a run must have to test one type of finding, and the reason to give `otherwise` (`checker.fail_on`)."""
+    """What a run must have to test one type of finding, and the reason to give `otherwise`.
+
+    See `checker.conclusions.fail_on`.
+    """
 
     is_met: Callable[[Table, Result], object]
     otherwise: str
@@ -68,7 +71,7 @@ class Requirement(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class ViolationType:
-    """One type of finding. `checker.levels` says whether it is a failure or a warning.
+    """One type of finding. `checker.model.levels` says whether it is a failure or a warning.
 
     Attributes:
         code: The type's stable name. Programs group and compare failures by code, never by message.
@@ -141,7 +144,7 @@ class Guarantee:
         election: The kind of election that it applies to.
         per_group: Whether `check` is called with the table of each group. Otherwise it gets the table of the whole run.
         checks_only_best_case: Whether a late `ok` or a clock error can hide a finding from `check`. It is then repeated
-            without them before a run passes (`checker.exact_times`).
+            without them before a run passes (`checker.conclusions.exact_times`).
         deadline: Its deadline, if systems state one.
         accounts: Returns its part of the ledger of writes, even for a run that it does not apply to.
         stat_labels: Display labels for the keys of `Result.stats` that are not self-explanatory.

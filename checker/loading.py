@@ -7,24 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from onethrone.checker.facts import (
-    candidates,
-    kubelet,
-    members,
-    replicas,
-    restarts,
-    servers,
-    services,
-    sizes,
-    uncertainties,
-    voter_counts,
-)
+from onethrone.checker.facts import members, replicas, restarts, servers, services, sizes, uncertainties
 from onethrone.checker.facts.faults import find_faults
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import HistoryError, Op, ordered
+from onethrone.checker.model.schema import InvalidValue, RunOp, State, Stored
 from onethrone.checker.parsing import parse_value
-from onethrone.checker.schema import InvalidValue, RunOp, State, Stored
+from onethrone.plugins.kubernetes.checker import kubelet, voter_counts
+from onethrone.plugins.leases.checker import candidates
 
 FACTS = (
     sizes.facts,

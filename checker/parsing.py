@@ -1,15 +1,15 @@
-"""Validates the values of ops, and converts them to the types of `checker.schema`.
+"""Validates the values of ops, and converts them to the types of `checker.model.schema`.
 
 `parse_value` rejects a malformed value, so no guarantee has to handle one (docs/history.md, "Malformed histories"):
 
->>> from onethrone.checker.schema import EnsembleSettings, ServerEntry
+>>> from onethrone.checker.model.schema import EnsembleSettings, ServerEntry
 >>> run = RunOp(ensemble={"n1": ServerEntry(1)}, settings=EnsembleSettings(2000, 10, 5))
 >>> op = Op(4, 10**9, "n1", "info", "state", {"sid": 1, "role": "LOOKING"})
 >>> parse_value(op, run), op.value.role
 (True, 'LOOKING')
 >>> parse_value(Op(5, 10**9, "n1", "info", "state", {"sid": 2, "role": "LOOKING"}), run)
 Traceback (most recent call last):
-onethrone.checker.schema.InvalidValue: n1 has sid 1 in the run's ensemble, not 2
+onethrone.checker.model.schema.InvalidValue: n1 has sid 1 in the run's ensemble, not 2
 """
 
 from __future__ import annotations
@@ -22,9 +22,8 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op, Process
-from onethrone.checker.kubelet_op import KubeletOp
-from onethrone.checker.op_types import CONTROLLER_OPS, SERVER_OPS, check_process
-from onethrone.checker.schema import (
+from onethrone.checker.model.op_types import CONTROLLER_OPS, SERVER_OPS, check_process
+from onethrone.checker.model.schema import (
     RESERVED_NAMES,
     SCHEMA,
     UNSORTED_REPORTS,
@@ -47,11 +46,12 @@ from onethrone.checker.schema import (
     Want,
     WorkReport,
 )
-from onethrone.checker.units import SECONDS_MAX
+from onethrone.checker.model.units import SECONDS_MAX
+from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletOp
 
 
 def parse_value(op: Op, run: RunOp | None) -> bool:
-    """Replaces `op.value` with its typed form from `checker.schema`.
+    """Replaces `op.value` with its typed form from `checker.model.schema`.
 
     Args:
         op: An op of the controller, the nemesis or a server, with its value as decoded from JSON.

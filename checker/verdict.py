@@ -2,7 +2,7 @@
 
 `check(path)` turns the history into a table of facts, checks each guarantee against it, and returns a `Verdict`. As in
 Jepsen, its `valid` is `True` (passed), `False` (failed) or "unknown" (inconclusive), and the worst result wins. A run
-that tested too little is inconclusive, and never passes (`checker.insufficient_testing`).
+that tested too little is inconclusive, and never passes (`checker.conclusions.insufficient_testing`).
 """
 
 from __future__ import annotations
@@ -16,36 +16,33 @@ from typing import Any, Literal
 
 import msgspec
 
-from onethrone.checker import (
-    catalog,
-    custom,
-    dns_outages,
-    downtime,
+from onethrone.checker import catalog
+from onethrone.checker.analysis import failovers
+from onethrone.checker.analysis.reported_errors import LoggedError, LoggedErrorCounter
+from onethrone.checker.conclusions import (
     exact_times,
     fail_on,
-    failovers,
-    fault_impact,
     group_results,
     insufficient_testing,
-    pod_restarts,
     scenarios,
     shortened_timeouts,
     summary,
 )
-from onethrone.checker.election_kinds import ElectionKind
+from onethrone.checker.conclusions.group_results import combine
+from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.checker.conclusions.summary import LongestTimes, Untestable
 from onethrone.checker.facts import clients, dns, members, services
 from onethrone.checker.facts.table import Table
-from onethrone.checker.gap_record import GapRecord
-from onethrone.checker.group_results import combine
+from onethrone.checker.guarantees import custom
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
-from onethrone.checker.impact import ImpactSentence, by_badness, impact_of, worst_first
 from onethrone.checker.interface import Guarantee
-from onethrone.checker.ledger import WriteCounts
-from onethrone.checker.levels import WarningPolicy
 from onethrone.checker.loading import load, tabulate
-from onethrone.checker.reported_errors import LoggedError, LoggedErrorCounter
-from onethrone.checker.results import (
+from onethrone.checker.model.election_kinds import ElectionKind
+from onethrone.checker.model.gap_record import GapRecord
+from onethrone.checker.model.ledger import WriteCounts
+from onethrone.checker.model.levels import WarningPolicy
+from onethrone.checker.model.results import (
     Reason,
     Result,
     SettingResult,
@@ -55,10 +52,12 @@ from onethrone.checker.results import (
     seconds,
     worst_gaps,
 )
-from onethrone.checker.scenarios import Reach
-from onethrone.checker.schema import OUT_OF_TIME, EarlyStop, InvalidValue
-from onethrone.checker.summary import LongestTimes, Untestable
-from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop, InvalidValue
+from onethrone.checker.text.vocabulary import ZAB, Vocabulary
+from onethrone.checker.violations import dns_outages, fault_impact
+from onethrone.checker.violations.impact import ImpactSentence, by_badness, impact_of, worst_first
+from onethrone.plugins.applications.checker import downtime
+from onethrone.plugins.kubernetes.checker import pod_restarts
 
 Outcome = Literal["passed", "warnings", "failed", "inconclusive"]
 """The result of a run as people see it. "warnings" is PASSED WITH WARNINGS, which Jepsen's `valid` cannot express."""
@@ -92,7 +91,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """In a run with groups, the verdict on each group."""
     headline: str = ""
     details: str = ""
-    """The part of the summary that follows `headline` on a web page (see `checker.summary.Summary`)."""
+    """The part of the summary that follows `headline` on a web page (see `checker.conclusions.summary.Summary`)."""
     words: Vocabulary = msgspec.field(default=ZAB, name="vocabulary")
     """The system's own words, for sentences about this verdict."""
     fault_impact: list[ViolationRecord] = []
@@ -122,7 +121,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     writes: list[WriteCounts] = []
     """The totals of the ledger of writes, for each writer that had a write acknowledged."""
     tested_codes: list[str] = []
-    """The codes of the warnings that the run would have noticed (`checker.fail_on`)."""
+    """The codes of the warnings that the run would have noticed (`checker.conclusions.fail_on`)."""
     stopped_early: EarlyStop | None = None
     """When and why the run stopped injecting faults, if it skipped some."""
     kubernetes: list[str] = []
@@ -170,7 +169,10 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def account_s(self) -> dict[str, float]:
-        """The time breakdown: the seconds spent in each state (`checker.run_stats`), summed over all groups."""
+        """The time breakdown: the seconds spent in each state, summed over all groups.
+
+        See `checker.analysis.run_stats`.
+        """
         return next((dict(result.stats["account_s"]) for result in self.results if "account_s" in result.stats), {})
 
     @property
@@ -227,7 +229,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def warnings(self) -> list[ViolationRecord]:
-        """The findings that are harmful but do not fail the run, worst first (`checker.levels`)."""
+        """The findings that are harmful but do not fail the run, worst first (`checker.model.levels`)."""
         return by_badness(warning for result in self.results for warning in result.warnings)
 
     @property

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from onethrone.harness.masking import masked
+from onethrone.harness.util.masking import masked
 
 LINE_MAX = 1000
 """Maximum number of characters in a line of an error."""

@@ -20,9 +20,9 @@ The rules:
     primary is out during majority recovery.
 6.  With an application, the fault phase begins with `CLIENT_BASIC`. A default run then ends after a few more scenarios.
     Its time limit is generous, so that a slow machine does not drop the last of them.
-7.  In a lease test, the first pass has the basic scenarios of `nemesis.lease_scenarios`. The default time limit fits
-    them. Rounds never overlap. The lease holder is isolated during majority recovery, so even the shortest run has that
-    fault.
+7.  In a lease test, the first pass has the basic scenarios of `plugins.leases.nemesis.lease_scenarios`. The default
+    time limit fits them. Rounds never overlap. The lease holder is isolated during majority recovery, so even the
+    shortest run has that fault.
 8.  On Kubernetes, the fault phase begins with `pod_scenarios.opening`, and a default run ends after that. Those
     scenarios isolate a primary but never kill it, so it is killed during majority recovery.
 
@@ -41,15 +41,17 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import lease_scenarios, pairs, pod_scenarios, scenarios, templates
+from onethrone.nemesis import pairs, scenarios, templates
 from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
-from onethrone.nemesis.lease_roles import STORES_WITH_MINORITY, LeaseRoles
 from onethrone.nemesis.member_rounds import REMOVE
 from onethrone.nemesis.membership_validation import VOTERS_MIN
 from onethrone.nemesis.scenarios import SCENARIOS, Scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, Primary, ScenarioScript
+from onethrone.plugins.kubernetes.nemesis import pod_scenarios
+from onethrone.plugins.leases.nemesis import lease_scenarios
+from onethrone.plugins.leases.nemesis.lease_roles import STORES_WITH_MINORITY, LeaseRoles
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0

@@ -44,12 +44,12 @@ from onethrone.nemesis import templates
 from onethrone.nemesis.fault_types.clock import JUMP, SKEW
 from onethrone.nemesis.fault_types.interface import FaultTemplate, log_uniform
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
-from onethrone.nemesis.lease_roles import LeaseRoles
-from onethrone.nemesis.lease_scenarios import SLOW_STORE
 from onethrone.nemesis.scenarios import BRIEF, Among, Scenario
 from onethrone.nemesis.schedule import with_scaled_params
 from onethrone.nemesis.script import DETECTED, OUTLASTS_LEASE, Context, Impossible, ScenarioScript, all_but
 from onethrone.nemesis.targets import WAITING, WORKING
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.plugins.leases.nemesis.lease_scenarios import SLOW_STORE
 
 LEADER, FOLLOWER, COORDINATORS, SAME, OTHERS = "leader", "follower", "coordinators", "same", "others"
 FIRST_ROLES = {LEADER: 1.0, FOLLOWER: 0.7, COORDINATORS: 0.5}

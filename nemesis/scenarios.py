@@ -10,7 +10,7 @@ The rules:
 2.  A correct system keeps its guarantees in every scenario.
 3.  A scenario may miss its target situation. It counts as a hit only if the history has the signs listed in `shows`.
 4.  A scenario is for servers that vote, for a primary that coordinators replace, or for both. Most
-    scenarios for lease tests are in `nemesis.lease_scenarios`.
+    scenarios for lease tests are in `plugins.leases.nemesis.lease_scenarios`.
 5.  The scenarios that test clients only run with an application. `converge` then also waits for the application.
 
 Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
@@ -37,7 +37,6 @@ from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate, Wh
 from onethrone.nemesis.fault_types.members import VIA
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
-from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.member_rounds import ADD, MEMBERSHIP_FAULT_TYPES, REMOVE
 from onethrone.nemesis.schedule import Schedule
@@ -66,6 +65,7 @@ from onethrone.nemesis.script import (
 )
 from onethrone.nemesis.target_lists import HOST_PREFIX, name_of
 from onethrone.nemesis.targets import APPLICATION, PROXIES, REPORTER, SENTINELS, SPARE, STORE, WAITING, WORKING
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 
 WRITERS = 15
 """Number of writers in a burst of load."""
@@ -141,7 +141,7 @@ class Sign(enum.Enum):
 
     @property
     def key(self) -> str:
-        """The sign's name in a history, and in `checker.scenario_evidence`."""
+        """The sign's name in a history, and in `checker.conclusions.scenario_evidence`."""
         return _KEYS_IN_HISTORY.get(self, self.name.lower().replace("_", "-"))
 
 

@@ -1,8 +1,8 @@
 """Steps through a schedule's timeline, and delays the remaining entries whenever the run waits for the cluster.
 
 A schedule has one clock (docs/schedules.md, "Conditions"). At each condition, the clock stops until the cluster has
-converged, so everything after this *wait* is delayed. The driver decides when a wait is over (`checker.watch`), and
-tells the cursor how long it took. A wait can occur in five places:
+converged, so everything after this *wait* is delayed. The driver decides when a wait is over (`checker.live.watch`),
+and tells the cursor how long it took. A wait can occur in five places:
 
     f3.start     before a fault with `after` starts           majority     at the end of majority recovery
     f3.stop      before a fault with `until` stops            everyone     at the end of full recovery

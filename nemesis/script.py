@@ -1,4 +1,4 @@
-"""The small language in which scenarios are written (`nemesis.scenarios`, `nemesis.lease_scenarios`).
+"""The small language in which scenarios are written (`nemesis.scenarios`, `plugins.leases.nemesis.lease_scenarios`).
 
 A scenario is a function that calls a `ScenarioScript` to start faults, sleep, wait, and stop faults. These calls affect
 no server. They only write the lines of a schedule, so whatever a scenario finds can be repeated, shrunk and packed like
@@ -39,11 +39,11 @@ from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES, DnsRounds
 from onethrone.nemesis.fault_types.dns import ANSWERS
 from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate, When
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
-from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, MemberRounds, MembershipOptions
-from onethrone.nemesis.pod_faults import DELETE_POD, KILLS_MAX, PodTraits
 from onethrone.nemesis.schedule import with_scaled_params
 from onethrone.nemesis.targets import REPORTER
+from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, KILLS_MAX, PodTraits
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 
 CRASH = ("kill", "host-kill", "power-cut", "stop")
 PARTITION = ("refuse", "partition")

@@ -12,7 +12,7 @@ names. Translation has two steps:
 >>> plan
 {'name': 'cut-clients', 'nemesis': {'faults': ['kill', 'isolate-clients']}}
 
-This module prints nothing. For the files that users write, `harness.formats.toml` prints the deprecation notice.
+This module prints nothing. For the files that users write, `harness.util.formats.toml` prints the deprecation notice.
 """
 
 from __future__ import annotations

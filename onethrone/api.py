@@ -25,19 +25,17 @@ from msgspec import Meta
 
 from onethrone import _old_api
 from onethrone.checker import history
-from onethrone.checker import results as checker_results
 from onethrone.checker import verdict as checker
-from onethrone.checker.custom import GuaranteeFunction, NotTested, Violation, with_ops
+from onethrone.checker.guarantees.custom import GuaranteeFunction, NotTested, Violation, with_ops
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import unprefixed
-from onethrone.checker.results import Reason, Valid
+from onethrone.checker.model import results as checker_results
+from onethrone.checker.model.results import Reason, Valid
 from onethrone.harness import HarnessError, Message, Option, RunWarning, UsageError, as_keyword
-from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.plan import custom, warning_policy, written_schedule
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.options import WEEK_S, Options, Repeat, RunOptions, ScheduleData, Seed, StrPath
-from onethrone.harness.process import embedding, exit_codes
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.elections.leader_changes import leader_changes
 from onethrone.harness.results import verdict_file
@@ -45,11 +43,13 @@ from onethrone.harness.results.rerun import report_path, rerun_command
 from onethrone.harness.runs.options import plan_of, results_of, run_path
 from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.systems.bug_names import check_bug
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.process import embedding, exit_codes
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.custom import Client, Operation
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import ScheduleError
+from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 __all__ = [
     "Client",
@@ -455,7 +455,7 @@ def import_logs(
     check_keywords(keywords, _ImportOptions)
     if not logs or not all(isinstance(log, str | PathLike) for log in logs):
         raise UsageError("pass one or more paths, each as a separate argument", where="logs")
-    from onethrone.harness.incidents.importer import run as importer
+    from onethrone.plugins.incidents.importer import run as importer
 
     named = None if system is None else os.fspath(system)
     options = importer.ImportOptions(named, zone, year, since, until, name, Path(results))

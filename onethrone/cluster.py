@@ -29,9 +29,10 @@ from typing import Any, Literal, NamedTuple, Self, TypeVar, Unpack, cast
 import msgspec
 
 from onethrone import _old_api, _old_names, api
-from onethrone.checker import history, synonyms
-from onethrone.checker.custom import with_ops
-from onethrone.checker.results import Reason, ViolationRecord
+from onethrone.checker import history
+from onethrone.checker.guarantees.custom import with_ops
+from onethrone.checker.model.results import Reason, ViolationRecord
+from onethrone.checker.text import synonyms
 from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, RunWarning, UsageError, WaitTimeout
 from onethrone.harness.plan import custom
 from onethrone.harness.plan.keywords import check_keywords
@@ -41,7 +42,7 @@ from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.live.channel import decode_error
 from onethrone.harness.runs.live.proxy import ControllerExited, Proxy
 from onethrone.harness.runs.live.reported import ReportedViolations
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.custom import CustomOperations, CustomWorkload, Operation
 from onethrone.harness.workloads.endpoints import Endpoint
 

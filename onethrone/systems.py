@@ -22,10 +22,8 @@ Example:
 """
 
 from onethrone import _old_api
-from onethrone.checker.schema import KnownLimit, LookupTimes, Members
-from onethrone.checker.vocabulary import RAFT, Vocabulary
-from onethrone.harness.systems.attached import ConfiguredServers, RunningServer, SupportsAttach
-from onethrone.harness.systems.containers import HealthCheck
+from onethrone.checker.model.schema import KnownLimit, LookupTimes, Members
+from onethrone.checker.text.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.interface import (
     CandidateTraits,
     ClientSpec,
@@ -52,19 +50,9 @@ from onethrone.harness.systems.interface import (
     Versioned,
     run_length_s,
 )
-from onethrone.harness.systems.logs.log_formats import (
-    LogFormat,
-    MessageReader,
-    Record,
-    ServerNames,
-    SupportsImport,
-    Symptom,
-    Timestamp,
-)
 from onethrone.harness.systems.logs.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
 from onethrone.harness.systems.oldest_releases import OldestRelease
-from onethrone.harness.systems.packages.pypi import PyPIArchive, fetch_release, list_releases
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.reports import (
     CandidateReport,
@@ -99,6 +87,18 @@ from onethrone.harness.workloads.interface import (
     RegisterClient,
     SocketLike,
 )
+from onethrone.plugins.attach.system import ConfiguredServers, RunningServer, SupportsAttach
+from onethrone.plugins.images.containers import HealthCheck
+from onethrone.plugins.incidents.log_formats import (
+    LogFormat,
+    MessageReader,
+    Record,
+    ServerNames,
+    SupportsImport,
+    Symptom,
+    Timestamp,
+)
+from onethrone.plugins.pypi.pypi import PyPIArchive, fetch_release, list_releases
 
 __all__ = [
     "RAFT",

@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from onethrone import _old_api
-from onethrone.checker import synonyms
-from onethrone.harness.filesystem import provenance
-from onethrone.harness.shrink.case_file import SavedCase, parse
+from onethrone.checker.text import synonyms
+from onethrone.harness.reproduce.shrink.case_file import SavedCase, parse
+from onethrone.harness.util.filesystem import provenance
 
 if TYPE_CHECKING:
     from onethrone.api import Run
@@ -142,7 +142,7 @@ def held(run: Run, guarantee: str) -> bool:
     Returns:
         False if the guarantee was violated or not measured, or if there is uncertainty about it or about the whole run.
     """
-    from onethrone.harness.series.record import outcome_of
+    from onethrone.harness.runs.series.record import outcome_of
 
     names = [result.name for result in run.verdict.results]
     return outcome_of(run.verdict, synonyms.resolve(guarantee, names)) == "held"
@@ -158,8 +158,8 @@ def is_free_of(run: Run, code: str) -> bool:
     Returns:
         False if the run has a finding with this code, or could have missed one.
     """
-    from onethrone.harness.series import goals
-    from onethrone.harness.series.record import outcome_of
+    from onethrone.harness.runs.series import goals
+    from onethrone.harness.runs.series.record import outcome_of
 
     return outcome_of(run.verdict, goals.for_warning(code)) == "held"
 

@@ -22,11 +22,11 @@ from typing import Any
 import click
 import pytest
 
-from onethrone import pytest_plugin
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.systems import registry
 from onethrone.nemesis import schedule
 from onethrone.nemesis.faults import FaultSpec
+from onethrone.plugins.pytest import hooks as pytest_plugin
 from tests.journeys.command import onethrone
 from tests.support import reference
 from tests.support.documented_fault import registered_fault_type

@@ -29,8 +29,8 @@ import pytest
 from packaging.requirements import Requirement
 
 import onethrone
-from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.plugins.conda import conda
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
 from tests.support.lab_runs import uncertain_reasons

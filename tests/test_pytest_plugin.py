@@ -47,7 +47,15 @@ class Project:
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST", "ONETH"))}
         environment |= {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PROJECT": str(self.folder)}
-        command = [sys.executable, "-m", "pytest", "-p", "onethrone.pytest_plugin", "--junitxml=junit.xml", *arguments]
+        command = [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-p",
+            "onethrone.plugins.pytest.hooks",
+            "--junitxml=junit.xml",
+            *arguments,
+        ]
         with (self.folder / "output").open("w") as output:
             return subprocess.Popen(
                 command,
@@ -116,7 +124,7 @@ def test_a_suite_that_does_not_use_the_plug_in_loads_one_module_and_keeps_its_ow
         def test_other(cluster, pytestconfig):
             assert cluster == "mine"
             loaded = {name for name in sys.modules if "onethrone" in name}
-            assert loaded == {"onethrone", "onethrone.pytest_plugin", "onethrone._old_names"}  # the last is only data
+            assert loaded == {"onethrone", "onethrone.plugins.pytest.hooks", "onethrone._old_names"}
             assert not {"paramiko", "msgspec", "click"} & {*sys.modules}
 
         def test_our_modules_are_not_rewritten():
@@ -126,7 +134,7 @@ def test_a_suite_that_does_not_use_the_plug_in_loads_one_module_and_keeps_its_ow
     )
     project.write("early.py", "import pytest; pytest.register_assert_rewrite('onethrone')  # as the entry point does")
     process = subprocess.run(
-        [sys.executable, "-m", "pytest", "-Werror", "-p", "early", "-p", "onethrone.pytest_plugin"],
+        [sys.executable, "-m", "pytest", "-Werror", "-p", "early", "-p", "onethrone.plugins.pytest.hooks"],
         cwd=project.folder,
         env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         timeout=DEADLINE_S,
@@ -158,7 +166,7 @@ def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(proj
             assert "system" not in onethrone_options
 
         def test_old_runs(request):
-            from onethrone._pytest_clusters import _folder_name
+            from onethrone.plugins.pytest.clusters import _folder_name
             folder = pathlib.Path("results", _folder_name(request.node))
             for year in (2001, 2002, 2003, 2004, 2998, 2999):
                 (folder / f"{year}0101T000000Z").mkdir(parents=True)

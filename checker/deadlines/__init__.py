@@ -2,7 +2,8 @@
 
 1.  **Measure.** A guarantee lists its raw gaps, such as the periods without a leader (`interface.Gap`).
 2.  **Allow.** One table has all the rules that make a gap count for less (`interface.GapRule`, `interface.rules`).
-3.  **Compare** each remaining piece with its deadline (`comparison.compare`), and keep the sum (`checker.gap_record`).
+3.  **Compare** each remaining piece with its deadline (`comparison.compare`), and keep the sum
+    (`checker.model.gap_record`).
 
 Example: all servers are killed for 3 s, and elect a leader 7.1 s after their restart. The deadline is 6 s.
 

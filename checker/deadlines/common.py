@@ -10,7 +10,7 @@ from onethrone.checker.facts import cpu, restarts, sizes
 from onethrone.checker.facts.fact import Uncertainty
 from onethrone.checker.facts.intervals import Intervals, union
 from onethrone.checker.facts.table import Table
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 
 
 class ReportedGap(Gap):

@@ -20,8 +20,8 @@ from onethrone.checker.deadlines.unclear_times import why_unclear
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.intervals import Intervals, Span, union
 from onethrone.checker.facts.table import Table
-from onethrone.checker.gap_record import GapOutcome, GapRecord, GapTerm
-from onethrone.checker.results import Reason, format_duration, seconds
+from onethrone.checker.model.gap_record import GapOutcome, GapRecord, GapTerm
+from onethrone.checker.model.results import Reason, format_duration, seconds
 
 LONGEST_MAX = 5
 """How many of its longest gaps a comparison records, even if they were harmless."""

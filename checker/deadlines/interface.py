@@ -16,23 +16,23 @@ from onethrone.checker.facts import cpu
 from onethrone.checker.facts.fact import View
 from onethrone.checker.facts.intervals import NEVER, Intervals, Span
 from onethrone.checker.facts.table import Table
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 
 MODULES = (
-    "deadlines.common",
-    "deadlines.majority",
-    "deadlines.leaders",
-    "deadlines.writes",
-    "deadlines.step_downs",
-    "deadlines.members",
-    "deadlines.boots",
-    "application_gaps",
-    "dns_outages",
-    "guarantees.catch_up",
-    "guarantees.service_recovery",
-    "leases.gaps",
-    "pod_restarts",
-    "replica_gaps",
+    "checker.deadlines.common",
+    "checker.deadlines.majority",
+    "checker.deadlines.leaders",
+    "checker.deadlines.writes",
+    "checker.deadlines.step_downs",
+    "checker.deadlines.members",
+    "checker.deadlines.boots",
+    "plugins.applications.checker.gaps",
+    "checker.violations.dns_outages",
+    "checker.guarantees.catch_up",
+    "checker.guarantees.service_recovery",
+    "plugins.leases.checker.gaps",
+    "plugins.kubernetes.checker.pod_restarts",
+    "checker.deadlines.replica_gaps",
 )
 """The modules in `checker` that have `RULES`. Their order changes nothing."""
 
@@ -123,5 +123,5 @@ def instants(times: Iterable[int]) -> Intervals:
 @cache
 def rules() -> tuple[GapRule[Any], ...]:
     """Returns the whole table, sorted by name. Do not call this at import time, because the modules import this one."""
-    declared = [rule for module in MODULES for rule in import_module(f"onethrone.checker.{module}").RULES]
+    declared = [rule for module in MODULES for rule in import_module(f"onethrone.{module}").RULES]
     return tuple(sorted(declared, key=lambda rule: rule.name))

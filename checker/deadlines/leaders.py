@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, Self
 
-from onethrone.checker import cross_checks
+from onethrone.checker.analysis import cross_checks
 from onethrone.checker.deadlines.common import RejoinGap, ReportedGap
 from onethrone.checker.deadlines.comparison import GapComparison, compare
 from onethrone.checker.deadlines.interface import GapRule
@@ -33,7 +33,7 @@ from onethrone.checker.facts.conditions import (
 from onethrone.checker.facts.fact import Uncertainty, View
 from onethrone.checker.facts.intervals import Intervals, sweep
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.schema import RunOp
 
 FIRST_ATTEMPT_NS: Final = 30_000_000_000
 """Time allowed for one attempt at a failover that the settings seem to rule out, in case we misread a setting."""

@@ -10,7 +10,7 @@ from onethrone.checker.deadlines.interface import Gap, GapRule, instants
 from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, conditions, expected_majority
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 
 TOO_OLD = Reason("old-history", "this history was recorded before Onethrone checked gray failures")
 

@@ -1,17 +1,17 @@
-"""The rules for gaps in which one member kept failing requests, for `catch-up` and `checker.forwarding`."""
+"""The rules for gaps in which one member kept failing requests, for `catch-up` and `checker.deadlines.forwarding`."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from onethrone.checker import recovery
+from onethrone.checker.analysis import recovery
 from onethrone.checker.deadlines.common import RejoinGap, RequestGap
 from onethrone.checker.deadlines.interface import Gap, GapRule
 from onethrone.checker.facts import cpu, restarts
 from onethrone.checker.facts.fact import View
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 
 INTERRUPTED: Final = Reason("catching-up", "it had to rejoin, or the whole cluster was unavailable, during that time")
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from onethrone.checker import cross_checks
+from onethrone.checker.analysis import cross_checks
 from onethrone.checker.deadlines.common import ReportedGap
 from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.facts.conditions import (
@@ -21,7 +21,7 @@ from onethrone.checker.facts.conditions import (
 from onethrone.checker.facts.fact import IMPAIRING, Uncertainty, View
 from onethrone.checker.facts.intervals import ALWAYS, NEVER, Intervals
 from onethrone.checker.facts.table import Table
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 
 
 class StepDownGap(ReportedGap):

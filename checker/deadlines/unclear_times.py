@@ -9,8 +9,8 @@ from onethrone.checker.facts import sizes
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import Intervals, union
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
+from onethrone.checker.text.plural import join_with_and
 
 
 def why_unclear(table: Table, gap: Gap) -> Reason:

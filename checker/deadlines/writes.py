@@ -29,8 +29,8 @@ from onethrone.checker.facts.fact import EFFECTS, View
 from onethrone.checker.facts.intervals import Intervals, StepFunction, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.results import Reason
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.results import Reason
+from onethrone.checker.model.schema import RunOp
 
 
 class WriteGap(MajorityGap, RequestGap):

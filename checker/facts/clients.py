@@ -26,8 +26,8 @@ from onethrone.checker.facts.intervals import FOREVER, StepFunction
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.op_types import check_process
-from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.checker.model.op_types import check_process
+from onethrone.checker.model.schema import InvalidValue, RunOp
 
 OpClass = Literal["write", "conditional", "connect", "read"]
 
@@ -46,7 +46,7 @@ APPLICATION_WRITE: Final = "app-write"
 APPLICATION_READ: Final = "app-read"
 APPLICATION_LIST: Final = "app-list"
 OF_APPLICATIONS: Final = (APPLICATION_WRITE, APPLICATION_READ, APPLICATION_LIST)
-"""The requests to the user's applications (`checker.facts.applications`). They have no class."""
+"""The requests to the user's applications (`plugins.applications.checker.requests`). They have no class."""
 
 WRITE_VERBS: Final = frozenset({"put", "write", "set", "add", "append", "increment", "publish", "enqueue", "upsert"})
 """The usual first words in the names of unconditional writes."""

@@ -32,9 +32,9 @@ from onethrone.checker.facts.fact import EFFECTS, IMPAIRING, ON_LINKS, Fact, Vie
 from onethrone.checker.facts.intervals import Intervals, StepFunction
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.quorums import Quorum
-from onethrone.checker.replication import Replication
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.quorums import Quorum
+from onethrone.checker.model.replication import Replication
+from onethrone.checker.model.schema import RunOp
 
 Hosts = frozenset[str]
 NOBODY: Final[Hosts] = frozenset()

@@ -30,9 +30,9 @@ from onethrone.checker.facts import services
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, StepFunction, sweep, union
 from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.history import Op
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, format_duration, seconds
-from onethrone.checker.schema import CpuWait
+from onethrone.checker.model.results import Reason, format_duration, seconds
+from onethrone.checker.model.schema import CpuWait
+from onethrone.checker.text.plural import join_with_and, plural
 
 MOST: Final = 3 / 4
 """The only threshold: the share of a period, a timeout or a core that counts as most of it."""

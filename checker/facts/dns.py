@@ -38,8 +38,8 @@ from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.sizes import small_sum
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.schema import Lookups, LookupTimes, RunOp
+from onethrone.checker.model.schema import Lookups, LookupTimes, RunOp
+from onethrone.checker.text.plural import join_with_and, plural
 
 BACKOFF_MAX_NS: Final = 120 * 10**9
 """The longest time between two retries, in both TCP (TCP_RTO_MAX) and gRPC."""

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from typing import Final, Literal, NamedTuple
 
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 
 SLOWING: Final = ("clock", "disk", "cpu", "name", "program")
 """The fault effects on a host that leave its server running, but may slow it down."""

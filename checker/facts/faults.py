@@ -37,7 +37,7 @@ from typing import Any, NamedTuple
 from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, ON_LINKS, Extent, Fact
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.history import Op
-from onethrone.checker.schema import FaultOp, RunOp
+from onethrone.checker.model.schema import FaultOp, RunOp
 
 COUNTED = (*ON_LINKS, "disk", "name", "no-clients")
 """The effects for which a host counts the affected packets, syncs or lookups, and so can tell that there were none."""

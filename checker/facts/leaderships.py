@@ -15,7 +15,7 @@ from typing import NamedTuple
 from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.quorums import Quorum
+from onethrone.checker.model.quorums import Quorum
 
 
 class ReportedLeadership(NamedTuple):

@@ -20,7 +20,7 @@ import msgspec
 
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.history import Op
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.model.schema import InvalidValue
 
 NAMES: Final = ("append", "read-list")
 

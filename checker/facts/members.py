@@ -1,7 +1,7 @@
 """Facts about which hosts are voters (docs/checking.md, "Membership changes").
 
-`checker.membership` says which roles each host may have. A quorum has to hold under every configuration that these
-roles allow, so being `undecided` is a fact of its own:
+`checker.model.membership` says which roles each host may have. A quorum has to hold under every configuration that
+these roles allow, so being `undecided` is a fact of its own:
 
     n4         add.invoke     follows     decided     remove.invoke     ok     decided
     voter                                    |--------------------------------------|
@@ -21,10 +21,10 @@ from onethrone.checker.facts.fact import Extent, Fact, Rows, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals, StepFunction
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import VIOLATIONS_MAX, Reason
-from onethrone.checker.schema import Members, Reconfigure
+from onethrone.checker.model.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
+from onethrone.checker.model.results import VIOLATIONS_MAX, Reason
+from onethrone.checker.model.schema import Members, Reconfigure
+from onethrone.checker.text.plural import join_with_and
 
 CONTRADICTED = "change-contradicted"
 VOTERS_UNCERTAIN = Reason(

@@ -10,7 +10,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import CpuUse, CpuWait, End, InvalidValue, Reconfigure, RunOp
+from onethrone.checker.model.schema import CpuUse, CpuWait, End, InvalidValue, Reconfigure, RunOp
 
 
 class HistoryRecord:
@@ -28,7 +28,7 @@ class HistoryRecord:
     def __init__(self, first: Op, parse_value: Callable[[Op, RunOp | None], bool]) -> None:
         self._parse_value = parse_value
         self.events: list[Op] = []
-        """The ops of hosts, nemesis and controller that `checker.schema` has a type for, other than `run`."""
+        """The ops of hosts, nemesis and controller that `checker.model.schema` has a type for, other than `run`."""
         self.cpu_reports: list[Op] = []
         """The ops `cpu-wait` and `cpu-use`, sorted by time. They change no fact, so they are not among `events`."""
         self.longest_cpu_report_ns = 0

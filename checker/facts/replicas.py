@@ -40,8 +40,8 @@ from onethrone.checker.facts.fact import IMPAIRING, ON_LINKS, Extent, Fact, Rows
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, Span, StepFunction, sweep, union
 from onethrone.checker.facts.servers import is_following
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.replication import Replication
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.replication import Replication
+from onethrone.checker.model.schema import RunOp
 
 KINDS: Final = ("primary", "caught-up", "standby", "diverged")
 POLL_NS: Final = 2_000_000_000

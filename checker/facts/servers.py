@@ -41,7 +41,7 @@ from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, sweep, u
 from onethrone.checker.facts.sizes import large_effects
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.schema import RunOp, State
+from onethrone.checker.model.schema import RunOp, State
 
 LeaderRef = tuple[int | None, int | None]
 """The sid and epoch of the leader that a server follows, or its own if it leads.  None means not reported."""

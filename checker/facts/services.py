@@ -11,7 +11,7 @@ The rules:
 2.  The same holds while a fault affects the service, or a user's link to it. We do not know how much a user needs the
     service, so even a verified fault leaves the result open. Coordinators are the exception, because the meaning of a
     fault on a coordinator is known (`checker.facts.conditions`). So is that of a fault on a candidate's link
-    (`checker.leases.access`).
+    (`plugins.leases.checker.access`).
 3.  A history of version 0.4 records neither users nor restarts. There, an exit affects all hosts until the end.
 4.  The headline mentions a service that is in a restart loop. If the service uses the servers and never stayed up, the
     servers were tested without their real workload, so the run is inconclusive. If there is only one such service and
@@ -29,9 +29,9 @@ from typing import Final
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Extent, Fact, Rows, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, format_duration
-from onethrone.checker.schema import End, RestartLoop, ServiceEnd
+from onethrone.checker.model.results import Reason, format_duration
+from onethrone.checker.model.schema import End, RestartLoop, ServiceEnd
+from onethrone.checker.text.plural import join_with_and, plural
 
 NOTICE_NS: Final = 5 * 10**9
 """How long a service may already have been failing when its exit is reported."""

@@ -31,7 +31,7 @@ from onethrone.checker.facts.fact import SLOWING, Extent, Fact, Rows, View
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import Intervals, StepFunction, sweep
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.schema import RunOp, Size
+from onethrone.checker.model.schema import RunOp, Size
 
 LOSS_MAX: Final = 0.02
 DELAY_MAX: Final = 0.1

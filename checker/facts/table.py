@@ -32,7 +32,7 @@ from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, StepFunction, sweep
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.history import Op
-from onethrone.checker.schema import End, RunOp
+from onethrone.checker.model.schema import End, RunOp
 
 IN_FLIGHT_S = 30
 """Seconds that a report may be in flight, if the run does not state when it gives up on a host."""

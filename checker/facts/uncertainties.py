@@ -10,13 +10,13 @@ import textwrap
 from collections.abc import Iterator
 from typing import get_args
 
-from onethrone.checker.facts import kubelet
 from onethrone.checker.facts.fact import Proof, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
+from onethrone.checker.text.plural import plural
+from onethrone.plugins.kubernetes.checker import kubelet
 
 ALL_PROOFS: tuple[Proof, ...] = get_args(Proof)
 DISK_LIED = Reason("data-fault", "an injected disk fault lost synced data")

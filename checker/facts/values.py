@@ -35,7 +35,7 @@ from onethrone.checker.facts import clients
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.model.schema import InvalidValue
 
 LISTED_MAX: Final = 100
 """Maximum number of values that a finding lists. Any further values are only counted."""

@@ -17,7 +17,7 @@ from onethrone.checker.facts import clients
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 
 GAP_NS: Final = 1_000_000_000
 """Acknowledgments count as continuous service if they are at most this, and one failure detection time, apart."""

@@ -9,7 +9,8 @@ The rules:
 2.  A custom workload may write rarely, and find its connection dead long after a fault. So an unclear gap makes the run
     inconclusive only if two attempts through one server failed after the failover deadline had passed. Otherwise the
     guarantee was not tested.
-3.  If followers forwarded writes before the faults, each member has a deadline of its own (`checker.forwarding`).
+3.  If followers forwarded writes before the faults, each member has a deadline of its own
+    (`checker.deadlines.forwarding`).
 """
 
 from __future__ import annotations
@@ -20,8 +21,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from onethrone.checker import dns_outages, forwarding, gray_faults
-from onethrone.checker.deadlines import leaders
+from onethrone.checker.deadlines import forwarding, leaders
 from onethrone.checker.deadlines.comparison import GapPiece, compare
 from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.deadlines.writes import FailedAttempt, deadline_ns, failed_attempts, gaps, writable_periods
@@ -32,14 +32,15 @@ from onethrone.checker.facts.conditions import (
     conditions,
 )
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees.convergence import was_skipped
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.plural import plural
-from onethrone.checker.results import DNS_FAULT, Reason, Result, ViolationRecord, not_reported, seconds
-from onethrone.checker.schema import RunOp
-from onethrone.checker.wording import Phrases
+from onethrone.checker.model.results import DNS_FAULT, Reason, Result, ViolationRecord, not_reported, seconds
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.wording import Phrases
+from onethrone.checker.text.plural import plural
+from onethrone.checker.violations import dns_outages, gray_faults
+from onethrone.checker.violations.findings import Findings
 
 RECOVERY_NAMES: Final = {"majority": "majority recovery", "everyone": "full recovery"}
 RECENT_NS: Final = 2_000_000_000

@@ -32,17 +32,18 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import client_writes, recovery, undeclared_roles
+from onethrone.checker.analysis import recovery, undeclared_roles
 from onethrone.checker.deadlines.comparison import GapPiece, compare
 from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.deadlines.members import MemberGap
 from onethrone.checker.facts import clients, values, writes
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.results import Reason, Result, not_reported, seconds
+from onethrone.checker.model.results import Reason, Result, not_reported, seconds
+from onethrone.checker.violations import client_writes
+from onethrone.checker.violations.findings import Findings
 
 GAINING: Final = Reason("catching-up", "it was visibly still catching up")
 

@@ -29,11 +29,11 @@ from onethrone.checker.facts.fact import IMPAIRING
 from onethrone.checker.facts.leaderships import hosts_of, quorum_at
 from onethrone.checker.facts.servers import REPORTS, is_same_process, new_servers
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import ViolationType
-from onethrone.checker.results import Reason
-from onethrone.checker.schema import Granted, RunOp
+from onethrone.checker.model.results import Reason
+from onethrone.checker.model.schema import Granted, RunOp
+from onethrone.checker.violations.findings import Findings
 
 UNWITNESSED = Reason(
     "unwitnessed",

@@ -16,16 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import pairwise
 from typing import Any, Final
 
-from onethrone.checker import (
-    dns_outages,
-    failovers,
-    gray_faults,
-    marked_leaders,
-    refused_promotions,
-    reported_errors,
-    run_stats,
-    undeclared_roles,
-)
+from onethrone.checker.analysis import failovers, reported_errors, run_stats, undeclared_roles
 from onethrone.checker.deadlines.boots import boots, gave_up
 from onethrone.checker.deadlines.comparison import GapPiece
 from onethrone.checker.deadlines.leaders import agreed, brief, compared, deadline_ns, head_starts, primary_stays
@@ -41,11 +32,13 @@ from onethrone.checker.facts.conditions import (
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.findings import Findings
 from onethrone.checker.interface import DeadlineSpec, Guarantee, Requirement, ViolationType, by_number
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import DNS_FAULT, Reason, Result, format_duration, seconds
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.model.results import DNS_FAULT, Reason, Result, format_duration, seconds
+from onethrone.checker.model.wording import GuaranteeSummary, Phrases
+from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.violations import dns_outages, gray_faults, refused_promotions
+from onethrone.checker.violations.findings import Findings
+from onethrone.plugins.kubernetes.checker import marked_leaders
 
 RECOVERY_PHASES: Final = {
     "majority": (

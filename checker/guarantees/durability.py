@@ -15,8 +15,8 @@ The rules:
 6.  No final read lists a value twice. But the reading client may repeat values too, such as when its pages overlap. So
     duplicates are a violation only if most of those writes may have been retried, because they got a late answer or
     none. Otherwise the result is inconclusive.
-7.  With `replication`, only the primary's final read counts (`checker.client_writes`), and the run is inconclusive
-    if only other servers answer. A loss within the run's limits is only a warning.
+7.  With `replication`, only the primary's final read counts (`checker.violations.client_writes`), and the run is
+    inconclusive if only other servers answer. A loss within the run's limits is only a warning.
 """
 
 from __future__ import annotations
@@ -27,29 +27,22 @@ from dataclasses import replace
 from statistics import median
 from typing import Any, Final
 
-from onethrone.checker import (
-    client_writes,
-    failover_cost,
-    fault_impact,
-    indefinite_errors,
-    ledger,
-    lost_writes,
-    run_stats,
-    undeclared_roles,
-)
+from onethrone.checker.analysis import failover_cost, run_stats, undeclared_roles
 from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.intervals import FOREVER, union
 from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.values import LostValues
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.ledger import Write
-from onethrone.checker.lost_writes import list_values
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Reason, Result, ViolationRecord, format_duration, seconds
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.model import ledger
+from onethrone.checker.model.ledger import Write
+from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_duration, seconds
+from onethrone.checker.model.wording import GuaranteeSummary, Phrases
+from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.violations import client_writes, fault_impact, indefinite_errors, lost_writes
+from onethrone.checker.violations.findings import Findings
+from onethrone.checker.violations.lost_writes import list_values
 
 FRESH_NS: Final = 5_000_000_000
 """A fault that begins this soon after a write tests it. The write may be only in memory: ext4 commits every 5 s."""

@@ -17,7 +17,6 @@ from collections.abc import Iterator
 
 from onethrone.checker.facts.servers import is_same_process
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees.commitments import (
     Commitment,
     LostCommitment,
@@ -29,7 +28,8 @@ from onethrone.checker.guarantees.commitments import (
 )
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
-from onethrone.checker.results import Reason, Result
+from onethrone.checker.model.results import Reason, Result
+from onethrone.checker.violations.findings import Findings
 
 
 def check(table: Table) -> Result:

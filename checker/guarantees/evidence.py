@@ -24,12 +24,12 @@ from collections.abc import Collection, Iterator
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.leaderships import ReportedLeadership, hosts_of, leaderships, quorum_at
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Reason, Result
-from onethrone.checker.schema import CastVote, State
+from onethrone.checker.model.results import Reason, Result
+from onethrone.checker.model.schema import CastVote, State
+from onethrone.checker.text.plural import join_with_and
+from onethrone.checker.violations.findings import Findings
 
 LABELS = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
 RESTS_ON: tuple[Proof, ...] = ("absence", "voters")

@@ -12,18 +12,18 @@ While a quorum of healthy voters can still reach each other, some server must le
       -- n2 --
 
 Everything else works as in `convergence`. Many real systems violate this guarantee, and can declare that a known limit
-(`checker.gray_faults`).
+(`checker.violations.gray_faults`).
 """
 
 from __future__ import annotations
 
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
-from onethrone.checker.gray_faults import describe
 from onethrone.checker.guarantees.convergence import PERIOD_LABELS, check_waits, only_lacks_followers, was_tested
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.results import Result
-from onethrone.checker.wording import Phrases
+from onethrone.checker.model.results import Result
+from onethrone.checker.model.wording import Phrases
+from onethrone.checker.violations.findings import Findings
+from onethrone.checker.violations.gray_faults import describe
 
 
 def check(table: Table) -> Result:

@@ -17,11 +17,11 @@ from __future__ import annotations
 
 from onethrone.checker.facts.leaderships import ReportedLeadership, hosts_of, leaderships, quorum_at
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
-from onethrone.checker.results import Reason, Result
-from onethrone.checker.wording import Phrases, name_servers
+from onethrone.checker.model.results import Reason, Result
+from onethrone.checker.model.wording import Phrases, name_servers
+from onethrone.checker.violations.findings import Findings
 
 
 def check(table: Table) -> Result:

@@ -12,7 +12,7 @@ The rules:
     just after the last value that it saw. No operation has an earlier place than one that was answered before it began.
 4.  Unless the system also guarantees `linearizable-reads`, a read may be stale, so it is treated as if it began before
     the run. If reads may be dirty too, they are ignored.
-5.  No acknowledged append is missing at the end, even if reads may be stale (`checker.lost_appends`).
+5.  No acknowledged append is missing at the end, even if reads may be stale (`checker.violations.lost_appends`).
 6.  The result is inconclusive if appends stopped working although the cluster was healthy, or if the final read of a
     list failed on every server.
 
@@ -28,19 +28,19 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from onethrone.checker import fault_impact, indefinite_errors, lost_appends, lost_writes
 from onethrone.checker.facts import values
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.findings import Findings
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.ledger import Account
-from onethrone.checker.lost_appends import ListLoss
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, format_age, seconds
-from onethrone.checker.schema import RunOp
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.model.ledger import Account
+from onethrone.checker.model.results import Reason, Result, format_age, seconds
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.wording import GuaranteeSummary, Phrases
+from onethrone.checker.text.plural import plural
+from onethrone.checker.violations import fault_impact, indefinite_errors, lost_appends, lost_writes
+from onethrone.checker.violations.findings import Findings
+from onethrone.checker.violations.lost_appends import ListLoss
 
 TRIES_MIN: Final = 20
 """If there are this many appends and no list shows any of them, the client is broken and the result inconclusive."""

@@ -17,19 +17,19 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from typing import Any
 
-from onethrone.checker import fault_impact
 from onethrone.checker.facts import values
 from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.fact import Fact
 from onethrone.checker.facts.intervals import StepFunction
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.facts.values import StaleRead
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, ViolationRecord, format_age, seconds
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_age, seconds
+from onethrone.checker.model.wording import GuaranteeSummary, Phrases
+from onethrone.checker.text.plural import plural
+from onethrone.checker.violations import fault_impact
+from onethrone.checker.violations.findings import Findings
 
 UNTESTED = "no read of an already committed value got a response"
 UNEXPOSED = "no read was answered during or just after a fault"

@@ -29,7 +29,8 @@ agent (`Replication.agent`) hides such exits. Its server cannot start if it is s
 The same rules apply to the abort of a server's child process. Any other death of a child is only mentioned. The exits
 of candidates are not checked. A lock service is not under test, so its crash makes the run inconclusive.
 
-On Kubernetes, an exit that a probe or the deletion of the pod caused is not a crash either (`checker.facts.kubelet`).
+On Kubernetes, an exit that a probe or the deletion of the pod caused is not a crash either
+(`plugins.kubernetes.checker.kubelet`).
 """
 
 from __future__ import annotations
@@ -39,22 +40,23 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise, takewhile
 from typing import Any, Final, Literal, NamedTuple
 
-from onethrone.checker import marked_leaders, pod_restarts, reported_errors, stuck_pods
+from onethrone.checker.analysis import reported_errors
 from onethrone.checker.deadlines.boots import boots
 from onethrone.checker.deadlines.comparison import compare
 from onethrone.checker.deadlines.interface import Gap
-from onethrone.checker.dns_outages import dns_outage
-from onethrone.checker.facts import dns, kubelet, members
+from onethrone.checker.facts import dns, members
 from onethrone.checker.facts.fact import Fact
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived, last_until
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType
-from onethrone.checker.plural import plural
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, ViolationRecord, seconds
-from onethrone.checker.schema import Stopped
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.model.results import VIOLATIONS_MAX, Reason, Result, ViolationRecord, seconds
+from onethrone.checker.model.schema import Stopped
+from onethrone.checker.model.wording import GuaranteeSummary, Phrases
+from onethrone.checker.text.plural import plural
+from onethrone.checker.violations.dns_outages import dns_outage
+from onethrone.checker.violations.findings import Findings
+from onethrone.plugins.kubernetes.checker import kubelet, marked_leaders, pod_restarts, stuck_pods
 
 POWER_CUT: Final = "power-cut"
 """The fault type that loses unsynced data. It lists the same effects as a kill, so only its name identifies it."""

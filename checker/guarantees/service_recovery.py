@@ -24,19 +24,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from onethrone.checker import recovery, run_stats
+from onethrone.checker.analysis import recovery, run_stats
 from onethrone.checker.deadlines.comparison import GapComparison, compare
 from onethrone.checker.deadlines.interface import Gap, GapRule
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Reason, Result, format_duration, seconds
-from onethrone.checker.schema import RunOp
-from onethrone.checker.wording import Phrases
+from onethrone.checker.model.results import Reason, Result, format_duration, seconds
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.wording import Phrases
+from onethrone.checker.text.plural import join_with_and
+from onethrone.checker.violations.findings import Findings
 
 DEADLINE_NS: Final = 60 * 10**9
 """How long a service may take to pass its check again. It also gets twice the time of its first boot."""

@@ -24,13 +24,13 @@ from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.lost_leaders import LostLeader, Unprovoked
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.facts.writes import Attempt
-from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees import rejected_writes
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, format_duration, seconds
-from onethrone.checker.wording import Phrases
+from onethrone.checker.model.results import Reason, Result, format_duration, seconds
+from onethrone.checker.model.wording import Phrases
+from onethrone.checker.text.plural import plural
+from onethrone.checker.violations.findings import Findings
 
 QUOTE_CHARS: Final = 200
 

@@ -6,13 +6,13 @@ This is ZooKeeper's Leader.lead, and CheckQuorum in etcd's Raft (docs/checking.m
 
 from __future__ import annotations
 
-from onethrone.checker import undeclared_roles
+from onethrone.checker.analysis import undeclared_roles
 from onethrone.checker.deadlines import step_downs
 from onethrone.checker.deadlines.comparison import GapPiece, compare
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
 from onethrone.checker.interface import DeadlineSpec, Guarantee, ViolationType, by_number
-from onethrone.checker.results import Result, seconds
+from onethrone.checker.model.results import Result, seconds
+from onethrone.checker.violations.findings import Findings
 
 
 def check(table: Table) -> Result:

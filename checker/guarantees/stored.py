@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees.commitments import (
     Commitment,
     LostCommitment,
@@ -24,8 +23,9 @@ from onethrone.checker.guarantees.commitments import (
 )
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
-from onethrone.checker.results import Result, not_reported
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.results import Result, not_reported
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.violations.findings import Findings
 
 
 def check(table: Table) -> Result:

@@ -17,7 +17,7 @@ The rules:
 5.  In imported logs, only two different servers make a violation, since logs may repeat lines. A leader that is marked
     `restarts_epochs` starts the numbering of epochs again, and makes the result inconclusive.
 6.  Primaries may reuse an epoch, even that of another primary. With `replication`, only writes can prove a split brain
-    (`checker.failover_cost`), which is only a warning within the limit `two_primaries_s`.
+    (`checker.analysis.failover_cost`), which is only a warning within the limit `two_primaries_s`.
 7.  A lock lets only one replica win a failover. Two promoted replicas that lead at the same time fail the run even if
     the guarantee is not enforced, unless a fault touched either of them or the DCS, from one `ttl` before the first
     promotion until the second.
@@ -32,17 +32,17 @@ from itertools import groupby, pairwise, permutations, takewhile
 from operator import attrgetter
 from typing import NamedTuple
 
-from onethrone.checker import failover_cost
+from onethrone.checker.analysis import failover_cost
 from onethrone.checker.facts import cpu, replicas, writes
 from onethrone.checker.facts.fact import EFFECTS, Proof
 from onethrone.checker.facts.leaderships import stretches
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.findings import Findings
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Reason, Result, format_duration, seconds
-from onethrone.checker.wording import GuaranteeSummary, Phrases
+from onethrone.checker.model.results import Reason, Result, format_duration, seconds
+from onethrone.checker.model.wording import GuaranteeSummary, Phrases
+from onethrone.checker.text.plural import plural
+from onethrone.checker.violations.findings import Findings
 
 UNNAMED_MAX_NS = 2_000_000_000
 """A leadership without any epoch is ignored if it is shorter than this, just as polling could have missed it."""

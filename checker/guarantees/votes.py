@@ -21,7 +21,6 @@ from collections.abc import Iterator
 from itertools import groupby
 
 from onethrone.checker.facts.table import Table
-from onethrone.checker.findings import Findings
 from onethrone.checker.guarantees.commitments import (
     Commitment,
     LostCommitment,
@@ -32,7 +31,8 @@ from onethrone.checker.guarantees.commitments import (
 )
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
-from onethrone.checker.results import Result, not_reported
+from onethrone.checker.model.results import Result, not_reported
+from onethrone.checker.violations.findings import Findings
 
 
 def check(table: Table) -> Result:

@@ -1,7 +1,7 @@
 """Campaigns: many runs on hosts, with one report at the end.
 
     planning     the campaign's TOML file, its forecast, and which run a worker does next
-    controller   assigns jobs to workers, and stops child processes that hang (see `harness.series.child`)
+    controller   assigns jobs to workers, and stops child processes that hang (see `harness.runs.series.child`)
     workers      the slots that run jobs, and how runs and shrinks share this machine's labs
     jobs         starts a job's child processes, checks its run, and measures what the run covered
     remote       runs jobs on the workers of a Dask cluster

@@ -64,7 +64,6 @@ from onethrone.harness.campaign.planning.time_limits import (
     STOP,
     SessionClock,
 )
-from onethrone.harness.campaign.remote.machines import JobLost, Machines, RemoteJob
 from onethrone.harness.campaign.report_process import ReportProcess
 from onethrone.harness.campaign.state import MB, CampaignState
 from onethrone.harness.campaign.workers import (
@@ -76,21 +75,22 @@ from onethrone.harness.campaign.workers import (
     shrink_with_fewest_labs,
     workers_of,
 )
-from onethrone.harness.formats import durations
 from onethrone.harness.plan import speedup, written_schedule
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.trust import NO_TRUST, Trust
-from onethrone.harness.process import exit_codes, signals
-from onethrone.harness.process.standstill import RunningClock
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
-from onethrone.harness.series import lab_grant
-from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_all, stop_orphans
-from onethrone.harness.series.pool import LabPool
-from onethrone.harness.series.process import RunProcess
-from onethrone.harness.series.runner import with_schedule
+from onethrone.harness.runs.series import lab_grant
+from onethrone.harness.runs.series.child import INTERRUPTED, ChildProcess, exit_reason, stop_all, stop_orphans
+from onethrone.harness.runs.series.pool import LabPool
+from onethrone.harness.runs.series.process import RunProcess
+from onethrone.harness.runs.series.runner import with_schedule
 from onethrone.harness.systems import registry
-from onethrone.harness.terminal import progress
+from onethrone.harness.util.formats import durations
+from onethrone.harness.util.process import exit_codes, signals
+from onethrone.harness.util.process.standstill import RunningClock
+from onethrone.harness.util.terminal import progress
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.dask.machines import JobLost, Machines, RemoteJob
 
 POLL_S = 0.1
 STATUS_S = 0.5

@@ -1,6 +1,6 @@
 """Decides which failures of real systems a campaign reproduces and shrinks on hosts, and records the results.
 
-The work is done by `onethrone shrink` in a child process (`harness.series.shrink_on_hosts.runner`), on the ensemble
+The work is done by `onethrone shrink` in a child process (`harness.reproduce.shrink_on_hosts.runner`), on the ensemble
 that found the failure. That takes the ensemble's time away from ordinary runs, so:
 
 1.  The campaign's first failure is shrunk at once. Later ones wait until every target has had its first run there.
@@ -23,8 +23,8 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Severity
+from onethrone.checker.model.results import Severity
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness.campaign.analysis.by_system import badness
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp, Status
 from onethrone.harness.campaign.analysis.related_groups import companions

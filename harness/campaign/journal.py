@@ -23,7 +23,7 @@ The format
 Crash rules
 -----------
 
-The rules of `harness.series.journal` apply, and also these:
+The rules of `harness.runs.series.journal` apply, and also these:
 
 1.  `plan` is written before the action, all other entries after it.
 2.  A job with `begin` and no `end` was running when the controller died. It does not start over under its id: a run is
@@ -45,7 +45,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
-from onethrone.harness.series.journal import JournalWriter, lines
+from onethrone.harness.runs.series.journal import JournalWriter, lines
 
 SPEC = "job.json"
 """The name of the file in a job's folder that contains its `JobSpec`."""

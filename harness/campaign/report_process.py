@@ -6,7 +6,7 @@ import contextlib
 import time
 
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.series.child import ChildProcess
+from onethrone.harness.runs.series.child import ChildProcess
 
 REPORT_S = 300.0
 """Deadline for writing the report."""

@@ -32,10 +32,10 @@ from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.planning.swarm import takes_long
 from onethrone.harness.plan.trust import NO_TRUST, Trust
-from onethrone.harness.process import exit_codes
-from onethrone.harness.series.journal import lock
+from onethrone.harness.runs.series.journal import lock
 from onethrone.harness.systems import registry
-from onethrone.harness.terminal import progress
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.terminal import progress
 
 CANARY_TRIES = 3
 """Maximum number of self-test runs (the *canary*) that may try to find the planted bug for the first time."""

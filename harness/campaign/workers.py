@@ -2,7 +2,7 @@
 
 A *worker* runs one job at a time. Each *ensemble* (a group of hosts in `[hosts] ensembles`) is one worker. An ensemble
 that is created on this machine has many workers, and as many of them are active as the machine can handle
-(`harness.series.pool`). With a Dask cluster, each run on one of its machines gets a temporary worker too. One more
+(`harness.runs.series.pool`). With a Dask cluster, each run on one of its machines gets a temporary worker too. One more
 worker replays and shrinks failures of the built-in server in the simulator.
 
 A run uses one lab. A shrink begins with one, and gets each lab that becomes free until it has half of them.
@@ -21,9 +21,9 @@ from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.planning.plan import CampaignPlan, local_ensembles
 from onethrone.harness.campaign.planning.rotation import targets_on
 from onethrone.harness.campaign.planning.time_limits import RunLength
-from onethrone.harness.campaign.remote.machines import Machine, RemoteJob
-from onethrone.harness.series.child import ChildProcess
-from onethrone.harness.series.pool import LabPool
+from onethrone.harness.runs.series.child import ChildProcess
+from onethrone.harness.runs.series.pool import LabPool
+from onethrone.plugins.dask.machines import Machine, RemoteJob
 
 
 @dataclass

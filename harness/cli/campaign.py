@@ -23,8 +23,8 @@ import msgspec
 
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.levels import NO_POLICY
-from onethrone.checker.plural import join_with_and
+from onethrone.checker.model.levels import NO_POLICY
+from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import HarnessError, Option, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
@@ -36,7 +36,6 @@ from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.first_runs import CannotStart, FailedBoot
 from onethrone.harness.campaign.planning.plan import PLAN
 from onethrone.harness.campaign.planning.plan_template import TEMPLATE, short_plan
-from onethrone.harness.campaign.remote import mirror
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
@@ -54,33 +53,29 @@ from onethrone.harness.cli.options import (
     prepare_system,
     with_system,
 )
-from onethrone.harness.filesystem import provenance
-from onethrone.harness.formats import durations, toml
-from onethrone.harness.formats.toml import Document
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import (
-    application_files,
-    application_options,
-    candidate_options,
-    kubernetes_copies,
-    system_option,
-    toml_document,
-    trust,
-    warning_policy,
-)
+from onethrone.harness.plan import system_option, toml_document, trust, warning_policy
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED, limit_problems, raise_option_problems
 from onethrone.harness.plan.file import copy_system, seed_in
 from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, LimitsPlan, Options, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
-from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.options import limits_of, pods_are_hosts, with_pods
 from onethrone.harness.systems import registry
-from onethrone.harness.terminal.progress import Progress, current
+from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.formats import durations, toml
+from onethrone.harness.util.formats.toml import Document
+from onethrone.harness.util.process import exit_codes, signals
+from onethrone.harness.util.terminal.progress import Progress, current
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.generator import MIN_DURATION_S
+from onethrone.plugins.applications.plan import files as application_files
+from onethrone.plugins.applications.plan import options as application_options
+from onethrone.plugins.dask import mirror
+from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
+from onethrone.plugins.leases import candidate_options
 
 DEFAULT = Path("campaign.toml")
 _LIMIT_OPTIONS = ("failover_deadline_s", "max_lost_writes", "max_loss_window_s", "max_two_primaries_s")

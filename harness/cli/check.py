@@ -16,24 +16,24 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
+from onethrone.checker.analysis.reported_errors import LoggedError
+from onethrone.checker.conclusions.summary import label
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.impact import worst_first
-from onethrone.checker.levels import WarningPolicy
-from onethrone.checker.plural import plural
-from onethrone.checker.reported_errors import LoggedError
-from onethrone.checker.results import Result, ViolationRecord
-from onethrone.checker.summary import label
+from onethrone.checker.model.levels import WarningPolicy
+from onethrone.checker.model.results import Result, ViolationRecord
+from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.violations.impact import worst_first
 from onethrone.harness import UsageError
 from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.options import POLICY, TRUST, VERBOSE, RunPath, flag, flags
 from onethrone.harness.plan import warning_policy
 from onethrone.harness.plan.options import Options
-from onethrone.harness.process import exit_codes
 from onethrone.harness.results import run_op, verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import is_campaign, resolve
-from onethrone.harness.terminal.progress import current, working
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.terminal.progress import current, working
 
 if TYPE_CHECKING:
     from onethrone.harness.report.explanation import Explanation
@@ -101,7 +101,7 @@ def command(
         text = _with_details(path, verdict, as_json)
     click.echo(text, nl=False)
     if ci:
-        from onethrone.harness.incidents.report.hooks import INCIDENTS  # slow to import
+        from onethrone.plugins.incidents.report.hooks import INCIDENTS  # slow to import
 
         ci.write_run(resolve(path), verdict, INCIDENTS)
     sys.exit(exit_codes.for_verdict(verdict.valid))
@@ -138,8 +138,8 @@ def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
         from onethrone.harness.report.conclusion import conclusion
 
         return f"{conclusion(path, verdict)}\n"
-    from onethrone.harness.incidents.analysis import summarize
-    from onethrone.harness.incidents.report import terminal_text
+    from onethrone.plugins.incidents.analysis import summarize
+    from onethrone.plugins.incidents.report import terminal_text
 
     if as_json:
         return verdict_file.text(verdict, incident=msgspec.to_builtins(summarize.summarize_history(path)))

@@ -13,40 +13,38 @@ import json
 import os
 import sys
 import traceback
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from onethrone.checker import synonyms
+from onethrone.checker.text import synonyms
+from onethrone.declarations.commands import HelpSection, Subcommand
+from onethrone.extension import ExtensionPoint, PluginError
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
 from onethrone.harness.cli import old_options
-from onethrone.harness.process import exit_codes
-from onethrone.harness.process.exit_codes import HARNESS_FAILED, INTERRUPTED, PASSED, WRONG_INPUT
 from onethrone.harness.results.folder import folder_of_error
-from onethrone.harness.terminal.printing import OutputLost, escaped_streams
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.process.exit_codes import HARNESS_FAILED, INTERRUPTED, PASSED, WRONG_INPUT
+from onethrone.harness.util.terminal.printing import OutputLost, escaped_streams
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 
-_SECTIONS = {
+_SECTIONS: dict[HelpSection, dict[str, str]] = {
     "Test your system": {
         "run": "Start a cluster, inject faults, and check the result.",
-        "failover": "Measure how long failovers take.",
         "campaign": "Run tests for hours, and get one report.",
-        "system": "Describe your own system in a TOML file, and check it.",
         "list": "List built-in systems, fault types, guarantees and more.",
     },
     "Look at results": {
         "check": "Check a saved run again.",
         "report": "Write a run's report, or export the run to another tool.",
-        "serve": "Browse runs and campaigns, including those in progress.",
         "compare": "Compare two campaigns: failures, coverage, election times.",
     },
     "Reproduce a failure": {
-        "import": "Analyze the logs of a real incident, and guess its faults.",
         "shrink": "Reduce a failed run to the fewest faults that still fail.",
-        "bisect": "Find the release that fixed or introduced a bug.",
         "pack": "Pack a run into one file that you can share.",
     },
     "Hosts and your shell": {
@@ -59,24 +57,41 @@ _SECTIONS = {
         "replay": "Replay each server's recorded inputs, and compare the outputs.",
     },
 }
-"""The commands, as --help lists them.  Each is defined in the module of its name in this package."""
-_SUMMARIES = {name: summary for section in _SECTIONS.values() for name, summary in section.items()}
+"""The core's commands, as --help lists them. Each is defined in the module of its name in this package."""
+
+COMMANDS: ExtensionPoint[Subcommand] = ExtensionPoint("commands")
+
+
+def subcommands() -> dict[str, Subcommand]:
+    """Returns the commands of the core and of all plug-ins by name. A plug-in cannot replace one of the core's."""
+    found = {
+        name: Subcommand(name, summary, title, partial(_core_command, name))
+        for title, section in _SECTIONS.items()
+        for name, summary in section.items()
+    }
+    for _, command in COMMANDS.installed():
+        found.setdefault(command.name, command)
+    return {name: command for title in _SECTIONS for name, command in found.items() if command.section == title}
+
+
+def _core_command(name: str) -> click.Command:
+    module = importlib.import_module(f"{__package__}.{name}")
+    return next(item for item in vars(module).values() if isinstance(item, click.Command) and item.name == name)
 
 
 class _Commands(click.Group):
     """The top-level command group, which imports each subcommand only when it is needed."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(_SUMMARIES)
+        return list(subcommands())
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Imports and returns the subcommand with this name, or returns None if there is none."""
-        if cmd_name not in _SUMMARIES:
+        if cmd_name not in subcommands():
             return None
-        module = importlib.import_module(f"{__package__}.{cmd_name}")
-        command = next(
-            item for item in vars(module).values() if isinstance(item, click.Command) and item.name == cmd_name
-        )
+        command = subcommands()[cmd_name].load()
+        if not isinstance(command, click.Command):
+            raise PluginError(f"the plug-in with the command {cmd_name!r} must return a click.Command from its loader")
         _name_values(command)
         if ctx.resilient_parsing:  # a shell asks for completions
             from onethrone.harness.cli.completion import add_completers
@@ -92,7 +107,7 @@ class _Commands(click.Group):
             name, command, arguments = super().resolve_command(ctx, args)
         except click.UsageError:
             # click suggests only commands that are registered with the group, and ours are imported on demand.
-            if close := difflib.get_close_matches(args[0], [*_SUMMARIES, "--help"], n=1):
+            if close := difflib.get_close_matches(args[0], [*subcommands(), "--help"], n=1):
                 ctx.fail(f"No such command {args[0]!r}. Did you mean {close[0]!r}?")
             raise
         if command is not None:
@@ -101,7 +116,7 @@ class _Commands(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Runs the subcommand with a default progress display. Reports a broken pipe as HarnessError."""
-        from onethrone.harness.terminal.progress import Progress
+        from onethrone.harness.util.terminal.progress import Progress
 
         display = Progress(quiet="--quiet" in ctx.args)
         display.hold_clock()  # a command that counts time does so on a display of its own
@@ -116,7 +131,7 @@ class _Commands(click.Group):
         """Completes subcommand names and top-level options, without importing any subcommand."""
         from click.shell_completion import CompletionItem
 
-        names = [CompletionItem(name, help=summary) for name, summary in _SUMMARIES.items()]
+        names = [CompletionItem(name, help=command.summary) for name, command in subcommands().items()]
         return [
             *(item for item in names if item.value.startswith(incomplete)),
             *click.Command.shell_complete(self, ctx, incomplete),
@@ -124,10 +139,11 @@ class _Commands(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Lists the subcommands in `--help`, grouped into sections."""
-        width = max(map(len, _SUMMARIES))
-        for title, section in _SECTIONS.items():
+        width = max(map(len, subcommands()))
+        for title in _SECTIONS:
+            section = [command for command in subcommands().values() if command.section == title]
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), summary) for name, summary in section.items()])
+                formatter.write_dl([(command.name.ljust(width), command.summary) for command in section])
 
 
 _METAVARS = {"integer": "N", "number": "N", "text": "NAME"}
@@ -208,6 +224,8 @@ def _report_error(error: BaseException, as_json: bool) -> int:
     """Prints the error that ended a command, also as JSON with `as_json`, and returns the exit code."""
     if isinstance(error, OSError) and error.errno == errno.ENAMETOOLONG:  # of an option, a plan or a host
         error = UsageError("the file name is too long", where=str(error.filename))
+    if isinstance(error, PluginError):
+        error = UsageError(str(error))
     code, text = _exit_code_and_message(error)
     folder = folder_of_error(error)
     with contextlib.suppress(OutputLost):  # the exit code is then all that is left to say it

@@ -10,11 +10,11 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.cli.options import VERBOSE, flag
-from onethrone.harness.filesystem import provenance
-from onethrone.harness.process import exit_codes
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
-from onethrone.harness.terminal import progress
+from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.terminal import progress
 
 _NAME_BOTH = "Pass two campaign folders: onethrone compare BEFORE AFTER."
 _FOR_RUNS = (

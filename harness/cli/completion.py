@@ -16,7 +16,7 @@ import click
 from click.shell_completion import CompletionItem, get_completion_class
 
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import user_dirs
+from onethrone.harness.util.filesystem import user_dirs
 
 VARIABLE = "_ONETHRONE_COMPLETE"
 """Set by a shell that asks for completions."""

@@ -14,7 +14,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.process import exit_codes, signals
+from onethrone.harness.util.process import exit_codes, signals
 
 _MESSAGES = {
     "gone": "cleaned up {name}",

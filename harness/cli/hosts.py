@@ -12,7 +12,7 @@ from typing import cast
 
 import click
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.heal import hosts_from_options
 from onethrone.harness.cli.images import images
@@ -21,8 +21,8 @@ from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import Hosts, Provisioner, RunningHosts
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan.options import Options
-from onethrone.harness.process import exit_codes
-from onethrone.harness.terminal import progress
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.terminal import progress
 
 DIRECTORY = click.option(
     "--dir", "directory", type=click.Path(path_type=Path), help="The folder that was passed to `onethrone hosts up`."
@@ -86,7 +86,6 @@ def check(
 
     Exits with 254 if a host is unusable, or cannot reach another host on the system's ports.
     """
-    from onethrone.harness.formats import toml
     from onethrone.harness.hosts.check import render
     from onethrone.harness.plan import checks
     from onethrone.harness.plan import schema as plans
@@ -94,6 +93,7 @@ def check(
     from onethrone.harness.plan.hosts import host_spec, with_host_spec
     from onethrone.harness.runs.cluster import check_together
     from onethrone.harness.runs.options import trust_of
+    from onethrone.harness.util.formats import toml
 
     options = cast(Options, {"trust": trusted, "hosts": hosts_option, "ssh_config": ssh_config})
     plan = load(plan_path, trust_of(options)) if plan_path else plans.Plan()

@@ -11,8 +11,8 @@ import click
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON
 from onethrone.harness.hosts.provision.images import HostImage, Recipe, built_images
-from onethrone.harness.kubernetes import agent_image
-from onethrone.harness.plan.kubernetes import DEFAULT_IMAGE
+from onethrone.plugins.kubernetes.cluster import agent_image
+from onethrone.plugins.kubernetes.plan.schema import DEFAULT_IMAGE
 
 
 @click.group(short_help="Build, list and remove images for containers and VMs.")

@@ -30,7 +30,7 @@ def _systems() -> Iterator[Row]:
 
 def _stores() -> Iterator[Row]:
     """Yields a row for each lock service that --store accepts by name."""
-    from onethrone.harness.systems.lease import stores
+    from onethrone.plugins.leases.systems import stores
 
     for name in stores.names():
         yield {"name": name, "description": stores.describe(name)}
@@ -59,7 +59,7 @@ def _bugs() -> Iterator[Row]:
 
 def _installed(kind: Literal["guarantee", "workload"]) -> Iterator[Row]:
     """Yields a row for each guarantee or workload that an installed plug-in provides."""
-    from onethrone.checker.custom import description_of
+    from onethrone.checker.guarantees.custom import description_of
     from onethrone.harness.plan import custom
 
     for name in sorted(custom.installed(kind)):
@@ -73,7 +73,7 @@ def _installed(kind: Literal["guarantee", "workload"]) -> Iterator[Row]:
 def _guarantees() -> Iterator[Row]:
     """Yields a row for each built-in guarantee, and then for each installed one."""
     from onethrone.checker import catalog
-    from onethrone.checker.vocabulary import ZAB
+    from onethrone.checker.text.vocabulary import ZAB
 
     for name, guarantee in catalog.guarantees().items():
         yield {"name": name, "description": ZAB.fill(guarantee.statement), "built_in": True}
@@ -82,7 +82,8 @@ def _guarantees() -> Iterator[Row]:
 
 def _warnings() -> Iterator[Row]:
     """Yields a row for each type of finding, worst first, with its severity if the system rules it out and if not."""
-    from onethrone.checker import catalog, levels
+    from onethrone.checker import catalog
+    from onethrone.checker.model import levels
 
     for code, violation_type in catalog.violation_types().items():
         title = violation_type.title

@@ -16,12 +16,12 @@ from typing import Any, Literal, get_args, get_origin
 import click
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.filesystem import files
-from onethrone.harness.formats.durations import duration_s
 from onethrone.harness.plan.options import OPTIONS, Declaration, Options, StrPath
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.folder import is_campaign, names_failure
-from onethrone.harness.terminal import progress
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.formats.durations import duration_s
+from onethrone.harness.util.terminal import progress
 
 NOTICE_AFTER_S = 2.0
 """Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
@@ -176,7 +176,7 @@ def complete_warning(ctx: click.Context, param: click.Parameter, incomplete: str
 
 def _complete_store(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Completes the name of a lock service."""
-    from onethrone.harness.systems.lease import stores
+    from onethrone.plugins.leases.systems import stores
 
     return [name for name in stores.names() if name.startswith(incomplete)]
 
@@ -316,7 +316,7 @@ def with_system(options: Options, *, boots: bool = True) -> Options:
     Raises:
         UsageError: The options cannot be combined.
     """
-    from onethrone.harness.plan import candidate_options
+    from onethrone.plugins.leases import candidate_options
 
     ctx = click.get_current_context()
     system, notices = candidate_options.system_for(options, ctx.with_resource(ExitStack()))

@@ -11,21 +11,22 @@ from pathlib import Path
 
 import click
 
-from onethrone.checker.plural import join_with_and
+from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath, flag
-from onethrone.harness.pack import packing
-from onethrone.harness.pack.packing import Pack
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan import supplies, toml_document, trust
-from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.left_out import FILE
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.reproduce.pack import packing
+from onethrone.harness.reproduce.pack.packing import Pack
 from onethrone.harness.runs import programs
-from onethrone.harness.systems import notation, tools
-from onethrone.harness.systems.compose import copies
-from onethrone.harness.systems.toml_system import sources
-from onethrone.harness.terminal.printing import printable
+from onethrone.harness.systems import notation
+from onethrone.harness.util.terminal.printing import printable
+from onethrone.plugins.applications.plan.schema import ApplicationPlan
+from onethrone.plugins.compose import copies
+from onethrone.plugins.images import tools
+from onethrone.plugins.system_files import sources
 
 
 @click.command()

@@ -14,9 +14,9 @@ import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON, VERBOSE, RunPath
-from onethrone.harness.process import exit_codes
 from onethrone.harness.results.verdict_file import saved_guarantees
-from onethrone.harness.terminal.progress import current
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.terminal.progress import current
 
 
 @click.command()

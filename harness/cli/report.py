@@ -15,8 +15,6 @@ from onethrone.checker.history import HistoryError, locate, read
 from onethrone.harness import UsageError
 from onethrone.harness.cli.check import check_with_progress
 from onethrone.harness.cli.options import POLICY, RunPath, flags
-from onethrone.harness.filesystem import files
-from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.plan import warning_policy
 from onethrone.harness.plan.options import Options
 from onethrone.harness.report.edn import checked_ops, edn
@@ -25,8 +23,10 @@ from onethrone.harness.report.outputs.markdown import run_markdown, run_summary
 from onethrone.harness.report.outputs.page import write_report
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import report_path, rerun_command
-from onethrone.harness.terminal.printing import OutputLost
-from onethrone.harness.terminal.progress import working
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.terminal.printing import OutputLost
+from onethrone.harness.util.terminal.progress import working
+from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 TEXT_FORMATS = ("md", "summary", "junit")
 FORMATS = ("html", *TEXT_FORMATS, "edn")

@@ -24,7 +24,6 @@ from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import read
 from onethrone.harness.plan.options import OPTIONS, Options
-from onethrone.harness.process import exit_codes
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import (
     plan_of,
@@ -32,8 +31,9 @@ from onethrone.harness.runs.options import (
     schedule_file,
     untrusted_error,
 )
-from onethrone.harness.terminal.printing import Row, with_rows
-from onethrone.harness.terminal.progress import Progress, current
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.terminal.printing import Row, with_rows
+from onethrone.harness.util.terminal.progress import Progress, current
 
 if TYPE_CHECKING:
     from onethrone.harness.report.outputs.ci_files import CiFiles
@@ -92,7 +92,7 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
     if ci:
-        from onethrone.harness.incidents.report.hooks import INCIDENTS  # slow to import
+        from onethrone.plugins.incidents.report.hooks import INCIDENTS  # slow to import
 
         ci.write_run(
             outcome.folder.path, outcome.verdict, INCIDENTS, "\n".join(filter(None, [outcome.failure, outcome.repair]))
@@ -102,11 +102,11 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
 
 def _print_outcome(outcome: RunOutcome, schedule: Path | None, as_json: bool, progress: Progress) -> None:
     """Prints a run's verdict. If `schedule` comes from an incident or a saved run, also compares the run with that."""
-    from onethrone.harness.incidents.report.comparison import compare_run_folder
     from onethrone.harness.report.conclusion import conclusion
     from onethrone.harness.report.next_steps import make_briefing
     from onethrone.harness.results.best_effort import warn_on_error
-    from onethrone.harness.series.reproduction import Reproduction, compare_with_original
+    from onethrone.harness.runs.series.reproduction import Reproduction, compare_with_original
+    from onethrone.plugins.incidents.report.comparison import compare_run_folder
 
     comparison = None
     with warn_on_error(f"{outcome.folder.path}: cannot compare the run with the original incident"):

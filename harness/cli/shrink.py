@@ -20,9 +20,10 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from onethrone.checker import catalog, synonyms
-from onethrone.checker.levels import WarningPolicy
-from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker import catalog
+from onethrone.checker.model.levels import WarningPolicy
+from onethrone.checker.text import synonyms
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
@@ -40,13 +41,10 @@ from onethrone.harness.cli.options import (
     flags,
     jobs_option,
 )
-from onethrone.harness.formats import durations
-from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import supplies, warning_policy
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.run_op import custom_guarantees
 from onethrone.harness.runs.options import (
@@ -56,17 +54,20 @@ from onethrone.harness.runs.options import (
     with_start_timeout,
     within_limits,
 )
-from onethrone.harness.series import goals
-from onethrone.harness.terminal.printing import Row, colored, with_rows
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.runs.series import goals
+from onethrone.harness.util.formats import durations
+from onethrone.harness.util.formats.toml import did_you_mean
+from onethrone.harness.util.process import exit_codes, signals
+from onethrone.harness.util.terminal.printing import Row, colored, with_rows
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:
     from onethrone.checker.verdict import Verdict
+    from onethrone.harness.reproduce.shrink.run import ShrinkResult
+    from onethrone.harness.reproduce.shrink_on_hosts.suspects import Suspects
     from onethrone.harness.results.folder import RunFolder
     from onethrone.harness.results.shrink_file import ShrunkOnHosts
-    from onethrone.harness.series.shrink_on_hosts.suspects import Suspects
-    from onethrone.harness.shrink.run import ShrinkResult
 
 NAME = "shrunk"
 
@@ -78,7 +79,7 @@ class _Options:
     run: Path
     out: Path | None
     guarantee: str
-    """The goal that the user chose with --guarantee or --warning (`harness.series.goals`), or "" for none."""
+    """The goal that the user chose with --guarantee or --warning (`harness.runs.series.goals`), or "" for none."""
     bug: str | None
     budget: float
     runs_max: int
@@ -157,8 +158,8 @@ def shrink_command(options: Options, warning: str | None, **values: Any) -> int:
     Runs of the built-in test server are shrunk in the simulator. Other systems are run again on hosts, with fewer
     faults each time. To resume a search on hosts, pass the same --out again.
     """
+    from onethrone.harness.reproduce.shrink import NotReproduced
     from onethrone.harness.results import folder as folders
-    from onethrone.harness.shrink import NotReproduced
 
     values["guarantee"] = values["guarantee"] and _known_guarantee(values["guarantee"].replace("_", "-"), values["run"])
     if warning:
@@ -228,7 +229,7 @@ def _check_run(options: _Options) -> Plan | None:
 
 def _in_simulator(options: _Options, folder: Path) -> int:
     """Shrinks the run in the simulator, saves the result in `folder`, prints it, and returns the exit code."""
-    from onethrone.harness.shrink import shrink
+    from onethrone.harness.reproduce.shrink import shrink
 
     jobs = options.jobs or len(os.sched_getaffinity(0))
     progress = Progress(quiet=options.quiet)
@@ -284,7 +285,7 @@ def _simulated_goal(options: _Options, progress: Progress) -> tuple[str, Warning
 
 def _missing_symptoms(run: Path, shrunk_run: Path) -> list[str]:
     """Returns descriptions of the symptoms of `run` that `shrunk_run` lacks, or [] if `run` is not a run's folder."""
-    from onethrone.harness.series.symptoms import missing_symptoms
+    from onethrone.harness.runs.series.symptoms import missing_symptoms
 
     return missing_symptoms(run, [shrunk_run]) if run.is_dir() else []
 
@@ -390,7 +391,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.plan import original_system, written_schedule
     from onethrone.harness.plan.schema import host_names, hosts_of_services
     from onethrone.harness.plan.trust import Trust
-    from onethrone.harness.series.shrink_on_hosts.runner import CASES, Effort, shrink_on_hosts
+    from onethrone.harness.reproduce.shrink_on_hosts.runner import CASES, Effort, shrink_on_hosts
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
     guarantees, suspects = _what_was_violated(options, plan, schedule)
@@ -433,9 +434,9 @@ def _what_was_violated(options: _Options, plan: Plan, schedule: schedules.Schedu
     There are no suspects if the run has no usable history. Raises UsageError.
     """
     from onethrone.checker.history import HistoryError
-    from onethrone.checker.schema import InvalidValue
+    from onethrone.checker.model.schema import InvalidValue
+    from onethrone.harness.reproduce.shrink_on_hosts.suspects import Suspects, find_suspects
     from onethrone.harness.results.verdict_file import recheck
-    from onethrone.harness.series.shrink_on_hosts.suspects import Suspects, find_suspects
     from onethrone.harness.simulator.source_run import violated_guarantees
 
     run = options.run if options.run.is_dir() else options.run.parent

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from onethrone.checker import catalog
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import Valid, format_duration
+from onethrone.checker.model.results import Valid, format_duration
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.headings import GroupedCommand
@@ -35,7 +35,6 @@ from onethrone.harness.cli.options import (
     flags,
 )
 from onethrone.harness.plan.options import Options
-from onethrone.harness.process import exit_codes
 from onethrone.harness.report.conclusion import LISTED_MAX, REASON_CHARS_MAX, conclusion
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.results import folder as folders
@@ -54,8 +53,9 @@ from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun
 from onethrone.harness.simulator.source_run import SourceRun, load_source_run
 from onethrone.harness.simulator.sweep import Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.harness.systems.bug_names import check_bug
-from onethrone.harness.terminal.printing import Row, colored, with_rows
-from onethrone.harness.terminal.progress import Progress, current, time_left
+from onethrone.harness.util.process import exit_codes
+from onethrone.harness.util.terminal.printing import Row, colored, with_rows
+from onethrone.harness.util.terminal.progress import Progress, current, time_left
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import ScheduleError
 

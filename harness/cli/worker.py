@@ -1,10 +1,10 @@
 """The entry point of child processes: `python -m onethrone.harness.cli.worker PARENT TASK ...`.
 
-    run FOLDER RESULTS HOW    a run on hosts (`harness.series.process`)
+    run FOLDER RESULTS HOW    a run on hosts (`harness.runs.series.process`)
     check-run CAMPAIGN ID HOW a campaign's run that was killed or hung: check what it recorded
     notify CAMPAIGN EVENT     the webhook
     report CAMPAIGN WHEN      the report, "interim" or "final"
-    runner LEASE_S            a campaign's jobs, on a Dask worker (`harness.campaign.remote`)
+    runner LEASE_S            a campaign's jobs, on a Dask worker (`plugins.dask`)
     check CAMPAIGN            whether that worker can make the campaign's labs
     command ...               `onethrone ...`
 
@@ -40,14 +40,14 @@ def main(argv: list[str]) -> int:
 
         onethrone(arguments)
     if task == "run":
-        from onethrone.harness.series import process
-        from onethrone.harness.terminal.printing import escaped_streams
+        from onethrone.harness.runs.series import process
+        from onethrone.harness.util.terminal.printing import escaped_streams
 
         os.dup2(2, 1)  # custom guarantees and clients may print, and so may their subprocesses
         with escaped_streams():
             return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2], _save_outcome)
     if task in ("runner", "check"):
-        from onethrone.harness.campaign.remote import runner
+        from onethrone.plugins.dask import runner
 
         return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
     campaign = Path(arguments[0])
@@ -81,7 +81,7 @@ def _exit_with_parent(parent: int) -> None:
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
     if os.getppid() != parent:  # the parent died before prctl took effect
-        from onethrone.harness.process import exit_codes
+        from onethrone.harness.util.process import exit_codes
 
         sys.exit(exit_codes.HARNESS_FAILED)
 

@@ -14,13 +14,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from onethrone.checker.plural import join_with_and, plural
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness import HostError, Text, UsageError
 from onethrone.harness.hosts import STATE_DIRECTORY, clock_permission, privileges
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
-from onethrone.harness.process import signals
+from onethrone.harness.util.process import signals
 from onethrone.nemesis.fault_types.backends import Backend
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.injector import capabilities as probe

@@ -43,7 +43,7 @@ from onethrone.harness.hosts.host_clock import HostClock, HostWallClock, TimeUnk
 from onethrone.harness.hosts.reboots import BootClock
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.process import signals
+from onethrone.harness.util.process import signals
 from onethrone.nemesis.injector.deadlines import DeadlineScale
 from onethrone.nemesis.injector.file_streams import READ_PERIOD_S
 from onethrone.nemesis.injector.relay import NO_INJECTOR

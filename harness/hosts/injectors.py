@@ -20,10 +20,10 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from onethrone.harness import describe_unexpected
-from onethrone.harness.formats.pyz import build
 from onethrone.harness.hosts.injector_client import HEARTBEAT_S, Injector, InjectorAnswer, OnEvent, OnLines
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.process import signals
+from onethrone.harness.util.formats.pyz import build
+from onethrone.harness.util.process import signals
 
 LOG = logging.getLogger(__name__)
 

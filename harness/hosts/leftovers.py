@@ -7,11 +7,11 @@ import secrets
 from collections.abc import Mapping
 
 from onethrone.harness import HostError
-from onethrone.harness.formats import pyz
 from onethrone.harness.hosts.injector_client import ARCHIVE
 from onethrone.harness.hosts.privileges import SharedFolder, privilege_of
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.util.formats import pyz
 
 DEADLINE_S = 120.0
 

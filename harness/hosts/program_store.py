@@ -13,12 +13,12 @@ from typing import Any, TypeVar
 import msgspec
 
 from onethrone.harness import HostError
-from onethrone.harness.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.provision.linux import SHARED_PROGRAMS
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.util.filesystem.user_dirs import PROGRAM_LINKS
 
 DEADLINE_S = 300.0
 """Maximum seconds for each command, such as unpacking a tree or sending one part of it."""

@@ -40,8 +40,8 @@ from onethrone.harness.hosts.provision.interface import Hosts
 from onethrone.harness.hosts.ssh.config import read_settings
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
-from onethrone.harness.process import signals
 from onethrone.harness.systems.interface import ServerPort
+from onethrone.harness.util.process import signals
 from onethrone.nemesis.formatting import join_names
 
 LISTEN_S = 30.0

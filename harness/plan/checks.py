@@ -14,35 +14,28 @@ from typing import TypeVar
 
 import msgspec
 
-from onethrone.checker.plural import plural
-from onethrone.checker.schema import LIMITS
+from onethrone.checker.model.schema import LIMITS
+from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError, joined
-from onethrone.harness.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.plan import (
-    application_checks,
-    attach,
-    custom,
-    latency,
-    left_out,
-    speedup,
-    thresholds,
-    warning_policy,
-)
+from onethrone.harness.plan import custom, latency, left_out, speedup, thresholds, warning_policy
 from onethrone.harness.plan.hosts import address_problems, host_spec
-from onethrone.harness.plan.kubernetes import table_problems
 from onethrone.harness.plan.options import OPTIONS
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
 from onethrone.harness.systems import conformance, extra_options, notation, registry, services
-from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.interface import Profile, System
+from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.nemesis.fault_types.backends import HOST_CLOCK
 from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
 from onethrone.nemesis.pairs import PAIRS
-from onethrone.nemesis.pod_faults import DELETE_POD
 from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.plugins.applications.plan import checks as application_checks
+from onethrone.plugins.attach import plan as attach
+from onethrone.plugins.attach.system import SupportsAttach
+from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD
+from onethrone.plugins.kubernetes.plan.schema import table_problems
 
 Server = TypeVar("Server", str, int)
 

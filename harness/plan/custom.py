@@ -32,16 +32,17 @@ from types import ModuleType
 from typing import Any, Literal
 
 from onethrone import _old_api, _old_files, _old_names
-from onethrone.checker import catalog, custom
-from onethrone.checker.results import Result
-from onethrone.checker.schema import CLIENT_TIMEOUT_S
+from onethrone.checker import catalog
+from onethrone.checker.guarantees import custom
+from onethrone.checker.model.results import Result
+from onethrone.checker.model.schema import CLIENT_TIMEOUT_S
 from onethrone.harness import UsageError
-from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan import toml_document, trust
 from onethrone.harness.plan.options import DEFAULT_WORKLOAD, NO_WORKLOAD
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
+from onethrone.harness.util.formats.toml import did_you_mean
 from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.workers import WorkloadOptions

@@ -9,25 +9,19 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.formats import toml
-from onethrone.harness.formats.toml import KeyPath, Problem
-from onethrone.harness.plan import (
-    application_files,
-    checks,
-    kubernetes_copies,
-    original_system,
-    supplies,
-    toml_document,
-    trust,
-)
+from onethrone.harness.plan import checks, original_system, supplies, toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.compose import file as compose_file
 from onethrone.harness.systems.interface import SystemSettings
-from onethrone.harness.systems.lease import file as system_file
-from onethrone.harness.systems.toml_system import schema
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.formats.toml import KeyPath, Problem
+from onethrone.plugins.applications.plan import files as application_files
+from onethrone.plugins.compose import file as compose_file
+from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
+from onethrone.plugins.leases.systems import file as system_file
+from onethrone.plugins.system_files import schema
 
 _VOTERS = ("observers", "groups", "weights")
 

@@ -7,10 +7,11 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import schema, synonyms
 from onethrone.checker.facts.dns import allowance_ns
-from onethrone.checker.replication import Replication
-from onethrone.checker.watch import longest_clock_ns
+from onethrone.checker.live.watch import longest_clock_ns
+from onethrone.checker.model import schema
+from onethrone.checker.model.replication import Replication
+from onethrone.checker.text import synonyms
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import Profile, Timing
 from onethrone.nemesis import dns_rounds, generator

@@ -25,13 +25,13 @@ from typing import Annotated
 
 import msgspec
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.formats.toml import Problem
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.util.formats.toml import Problem
 
 SIMULATED_MAX = 99
 """Maximum number of servers in a simulated run."""

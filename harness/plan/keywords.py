@@ -9,8 +9,8 @@ from os import PathLike
 from typing import Any, Literal, get_args, get_origin
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.formats.toml import did_you_mean
 from onethrone.harness.plan.options import Declaration, declarations
+from onethrone.harness.util.formats.toml import did_you_mean
 
 _NOUNS: dict[object, str] = {
     str: "a string",

@@ -16,9 +16,9 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from onethrone.checker.facts.sizes import TRIPS
-from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.systems.interface import Profile
+from onethrone.harness.util.formats.toml import Problem
 from onethrone.nemesis.fault_types.delay import Delay
 from onethrone.nemesis.faults import FaultSpec, ResolvedFault, resolve
 from onethrone.nemesis.targets import ClusterView

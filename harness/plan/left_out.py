@@ -6,8 +6,9 @@ applications, and the generated test.  In a pack, an input has a marker wherever
     settings.password = "<left-out secret password>"
     programs.node_modules.upload = "<left-out file node_modules>"
 
-So a pack needs no list of what is missing, and nothing in it points at the sender's disk.  `harness.pack` writes the
-markers, and `harness.plan.supplies` replaces them.  A plan that still has one is refused (`harness.plan.checks`).
+So a pack needs no list of what is missing, and nothing in it points at the sender's disk.  `harness.reproduce.pack`
+writes the markers, and `harness.plan.supplies` replaces them.  A plan that still has one is refused
+(`harness.plan.checks`).
 
 >>> items_in({"start": "thingd --pass <left-out secret pass>"})
 [Item(kind='secret', name='pass')]
@@ -23,10 +24,10 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from onethrone.harness.filesystem import files
-from onethrone.harness.plan.application import COPIES
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.toml_system import sources
+from onethrone.harness.util.filesystem import files
+from onethrone.plugins.applications.plan.schema import COPIES
+from onethrone.plugins.system_files import sources
 
 FILE, SECRET, NUMBER = "file", "secret", "number"
 """The kinds of item.  FILE includes folders, and NUMBER is a secret setting that is not a string."""

@@ -23,7 +23,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypedDict, get_args, get
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker import synonyms
+from onethrone.checker.text import synonyms
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.nemesis import SEED_MAX
 

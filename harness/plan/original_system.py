@@ -27,15 +27,17 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.plural import join_with_and
-from onethrone.harness import Message, Option, Text, joined, masking
-from onethrone.harness.filesystem import files, provenance
-from onethrone.harness.plan import application_files, custom
+from onethrone.checker.text.plural import join_with_and
+from onethrone.harness import Message, Option, Text, joined
+from onethrone.harness.plan import custom
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.compose import file as compose_file
-from onethrone.harness.systems.lease.file import store_file
-from onethrone.harness.systems.toml_system import schema, sources
+from onethrone.harness.util import masking
+from onethrone.harness.util.filesystem import files, provenance
+from onethrone.plugins.applications.plan import files as application_files
+from onethrone.plugins.compose import file as compose_file
+from onethrone.plugins.leases.systems.file import store_file
+from onethrone.plugins.system_files import schema, sources
 
 
 class Original(msgspec.Struct, frozen=True):

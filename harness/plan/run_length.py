@@ -23,15 +23,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.watch import PAST_DEADLINE
+from onethrone.checker.live.watch import PAST_DEADLINE
 from onethrone.harness import Message, Option, Text, UsageError
-from onethrone.harness.formats import durations
 from onethrone.harness.plan.options import WEEK_S
 from onethrone.harness.plan.schema import Plan, own_settings, system_of, time_limit_s
 from onethrone.harness.systems import timeouts
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import HasOtherSettings, NumericSetting
+from onethrone.harness.util.formats import durations
 from onethrone.nemesis.formatting import join_names
 
 DEFAULT_MAX_S = 3600.0

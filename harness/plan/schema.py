@@ -34,15 +34,11 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.schema import KnownLimit
+from onethrone.checker.model.schema import KnownLimit
 from onethrone.harness.plan import toml_document
-from onethrone.harness.plan.application import CLIENT_HOST, ApplicationPlan
-from onethrone.harness.plan.application_hosts import with_applications
-from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
-from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.options import (
     DeadlinesPlan,
     EnsemblePlan,
@@ -52,16 +48,21 @@ from onethrone.harness.plan.options import (
     TimePlan,
     WorkloadPlan,
 )
-from onethrone.harness.systems import mixed, proxies, registry, thresholds, timeouts
-from onethrone.harness.systems.in_pods import InPods
+from onethrone.harness.systems import mixed, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
-from onethrone.harness.systems.labeled import CompletedSettings, LabeledSettings
-from onethrone.harness.systems.packages.pypi import Resolution
 from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
 from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.applications import proxies
+from onethrone.plugins.applications.plan.hosts import with_applications
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan
+from onethrone.plugins.attach.plan import AttachPlan
+from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
+from onethrone.plugins.kubernetes.systems.in_pods import InPods
+from onethrone.plugins.kubernetes.systems.labeled import CompletedSettings, LabeledSettings
+from onethrone.plugins.pypi.pypi import Resolution
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
 """The minimum default length of a run with shortened timeouts, in seconds and in failure detection times.
@@ -96,7 +97,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The releases that a run installed from PyPI, including dependencies. A run records them, so that a rerun that
     requests the same packages gets the same releases."""
     applications: tuple[ApplicationPlan, ...] | None = None
-    """The user's applications, which get requests throughout the run (`harness.plan.application`)."""
+    """The user's applications, which get requests throughout the run (`plugins.applications.plan.schema`)."""
     hosts: HostsPlan = HostsPlan()
     attach: AttachPlan = AttachPlan()
     kubernetes: KubernetesPlan = KubernetesPlan()

@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from onethrone.harness.systems.compose import secrets
-from onethrone.harness.systems.toml_system import sources
+from onethrone.plugins.compose import secrets
+from onethrone.plugins.system_files import sources
 
 _DEFAULTS = "admin changeme default example guest mysql password postgres redis replicator root secret test token user"
 WELL_KNOWN = frozenset(_DEFAULTS.split())

@@ -8,12 +8,12 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness import Message, Option, Text, UsageError, joined
-from onethrone.harness.formats import toml
-from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.compose import variables
 from onethrone.harness.systems.interface import SystemSettings
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.formats.toml import Problem
+from onethrone.plugins.compose import variables
 
 OPTION = Option("settings")
 

@@ -19,11 +19,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from onethrone.checker.schema import CLIENT_TIMEOUT_S
-from onethrone.harness.formats.toml import Problem
+from onethrone.checker.model.schema import CLIENT_TIMEOUT_S
 from onethrone.harness.plan.options import WEEK_S
 from onethrone.harness.plan.schema import Plan, own_settings, settings_of, system_of
 from onethrone.harness.systems import registry, timeouts
+from onethrone.harness.util.formats.toml import Problem
 from onethrone.nemesis.schedule import Schedule
 
 KEY = "time.speedup"

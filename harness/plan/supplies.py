@@ -25,17 +25,18 @@ from typing import Any, NamedTuple
 import tomli_w
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.filesystem import files, provenance
-from onethrone.harness.formats import toml
-from onethrone.harness.plan import application_options, left_out
+from onethrone.harness.plan import left_out
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, Item
-from onethrone.harness.process.embedding import notify
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.compose import copies, mounts
-from onethrone.harness.systems.compose import file as compose_file
-from onethrone.harness.systems.lease.file import STORE_COPY
 from onethrone.harness.systems.packages import uploads
-from onethrone.harness.systems.toml_system import sources
+from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.process.embedding import notify
+from onethrone.plugins.applications.plan import options as application_options
+from onethrone.plugins.compose import copies, mounts
+from onethrone.plugins.compose import file as compose_file
+from onethrone.plugins.leases.systems.file import STORE_COPY
+from onethrone.plugins.system_files import sources
 
 FOLDER_PREFIX = ".supplied-"
 _VERSION = "{version}"

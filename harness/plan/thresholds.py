@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.thresholds import Threshold, in_release, lowered
 from onethrone.harness.systems.timeouts import marks
+from onethrone.harness.util.formats.toml import Problem
 
 KEY = "nemesis.low_thresholds"
 

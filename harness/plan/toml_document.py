@@ -1,4 +1,4 @@
-"""Reads and writes the TOML of run and campaign plans. Extends `harness.formats.toml` with the system under test.
+"""Reads and writes the TOML of run and campaign plans. Extends `harness.util.formats.toml` with the system under test.
 
 A table with the fields `system` and `system_settings` names a system.  In TOML that is a key, `system = "NAME"`, or a
 table `[system.NAME]` with the system's settings.  NAME is in the notation of `harness.systems.notation`.
@@ -16,12 +16,12 @@ import msgspec
 import tomli_w
 
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.formats import toml
-from onethrone.harness.formats.toml import Document, Problem, Table
 from onethrone.harness.plan import left_out
-from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.toml_system.schema import refuse_application_file
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.formats.toml import Document, Problem, Table
+from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
+from onethrone.plugins.system_files.schema import refuse_application_file
 
 SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
 TARGETS = "targets"

@@ -28,20 +28,21 @@ from typing import Any, NamedTuple
 
 from onethrone import _old_files, _old_names
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.filesystem import files, provenance
-from onethrone.harness.formats import toml
 from onethrone.harness.hosts import STATE_DIRECTORY
-from onethrone.harness.plan import kubernetes_copies, left_out, supplies
-from onethrone.harness.plan.kubernetes import FILE_KEYS
+from onethrone.harness.plan import left_out, supplies
 from onethrone.harness.plan.options import ANY_TEXT, OPTIONS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
-from onethrone.harness.process.embedding import notify
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.compose import copies
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.lease.file import STORE_COPY, store_file, store_of
-from onethrone.harness.systems.toml_system import programs, schema, sources
+from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.process.embedding import notify
+from onethrone.plugins.compose import copies
+from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
+from onethrone.plugins.kubernetes.plan.schema import FILE_KEYS
+from onethrone.plugins.leases.systems.file import STORE_COPY, store_file, store_of
+from onethrone.plugins.system_files import programs, schema, sources
 
 OPTION = Option("trust", True)
 CONSENT = (

@@ -37,10 +37,10 @@ import msgspec
 
 from onethrone import _old_api, _old_files
 from onethrone.harness import Text, UsageError, joined
-from onethrone.harness.filesystem import files
-from onethrone.harness.formats import durations, toml
-from onethrone.harness.formats.toml import Document, Problem
 from onethrone.harness.plan.options import ScheduleData
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.formats import durations, toml
+from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.fault_types.members import spares_needed

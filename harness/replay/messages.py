@@ -39,7 +39,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.replay.run import journals, read_history
 from onethrone.harness.replay.server import JOURNAL, ClockMap, RecordedTransitions, ReplayedStep, replay_host

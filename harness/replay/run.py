@@ -14,18 +14,18 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.custom import CustomGuarantees
+from onethrone.checker.guarantees.custom import CustomGuarantees
 from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, read
 from onethrone.checker.loading import load
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict, check, check_table
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files
 from onethrone.harness.replay.server import JOURNAL, Difference, RecordedTransitions, ServerReplay, replay_host
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.systems.bug_names import check_bug
-from onethrone.harness.terminal.printing import Row, colored, with_rows
-from onethrone.harness.terminal.progress import working
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.terminal.printing import Row, colored, with_rows
+from onethrone.harness.util.terminal.progress import working
 from onethrone.node.agent import agent
 
 EVENTS = "events.jsonl"

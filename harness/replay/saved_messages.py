@@ -8,8 +8,8 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.op import TIME_MAX
-from onethrone.harness.filesystem import files
 from onethrone.harness.replay.messages import Exchange
+from onethrone.harness.util.filesystem import files
 
 FILE_NAME = "messages.json"
 

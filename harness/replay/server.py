@@ -28,7 +28,7 @@ import msgspec
 
 from onethrone.checker.history import Op
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files
+from onethrone.harness.util.filesystem import files
 from onethrone.node.agent import journal
 from onethrone.node.agent.journal import Entry, JournalError, JournalStep, Start, digest
 from onethrone.node.agent.storage import StorageError

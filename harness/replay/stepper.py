@@ -14,9 +14,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.formats.durations import seconds
 from onethrone.harness.replay.run import replay_run
 from onethrone.harness.replay.server import JOURNAL, WRONG_TYPE, ClockMap, ReplayedStep, describe_input, replay_steps
+from onethrone.harness.util.formats.durations import seconds
 from onethrone.node.agent.journal import Entry, JournalError, Start, digest
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Report

@@ -9,7 +9,7 @@ is harmless even if a template forgets to escape it.
     changes               each leader change and its cause, in a run or in imported logs
     elections             the tables of elections and lease failovers
     outages               what the servers did while there was no leader
-    incident_hooks        the interface through which `harness.incidents` adds its parts
+    incident_hooks        the interface through which `plugins.incidents` adds its parts
     server_logs           the server logs, aligned with the run's clock
     members               membership changes, and who was a member when
     clients               latency and throughput

@@ -15,18 +15,18 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker import failover_cost, run_stats, scenarios
+from onethrone.checker.analysis import failover_cost, run_stats
+from onethrone.checker.conclusions import scenarios
+from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.facts.clients import OF_APPLICATIONS
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
-from onethrone.checker.impact import ImpactSentence
 from onethrone.checker.loading import load_readable
-from onethrone.checker.results import ViolationRecord
-from onethrone.checker.summary import Untestable
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.violations.impact import ImpactSentence
 from onethrone.harness.report import list_picture
-from onethrone.harness.report.applications import ApplicationLanes, application_views
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.chart.connectivity import connectivity, table_of
 from onethrone.harness.report.chart.drawing import group_data, observed_period, run_data
@@ -38,8 +38,6 @@ from onethrone.harness.report.clients import ClientRequests
 from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
-from onethrone.harness.report.elections.lease_view import LeaseView, lease_view
-from onethrone.harness.report.events.applications import worst_outage
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.sources import describe_op
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explain_violation
@@ -74,7 +72,10 @@ from onethrone.harness.report.violations import (
 )
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.applications.report.events import worst_outage
+from onethrone.plugins.applications.report.section import ApplicationLanes, application_views
+from onethrone.plugins.leases.report.lease_view import LeaseView, lease_view
 
 PROOFS_MAX = 120
 """Maximum number of ops that are quoted as proof. A run may violate a guarantee every second for an hour."""

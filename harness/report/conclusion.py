@@ -21,24 +21,27 @@ import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from onethrone.checker import dns_outages, downtime_text, failover_cost, summary
-from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.impact import ImpactSentence, impact_of, name_cluster
-from onethrone.checker.insufficient_testing import NO_FAULT, NO_LEADER_EVER
-from onethrone.checker.ledger import LOST_WRITE, OWN_CLIENTS, WriteCounts
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import NOT_TESTED, format_duration
-from onethrone.checker.schema import OUT_OF_TIME
+from onethrone.checker.analysis import failover_cost
+from onethrone.checker.conclusions import summary
+from onethrone.checker.conclusions.insufficient_testing import NO_FAULT, NO_LEADER_EVER
+from onethrone.checker.model.election_kinds import THROUGH_LEASE
+from onethrone.checker.model.ledger import LOST_WRITE, OWN_CLIENTS, WriteCounts
+from onethrone.checker.model.results import NOT_TESTED, format_duration
+from onethrone.checker.model.schema import OUT_OF_TIME
+from onethrone.checker.model.wording import describe_cluster
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.wording import describe_cluster
+from onethrone.checker.violations import dns_outages
+from onethrone.checker.violations.impact import ImpactSentence, impact_of, name_cluster
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.next_steps import Briefing, error_advice, has_given_schedule, make_briefing
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
-from onethrone.harness.terminal.printing import colored, with_rows
+from onethrone.harness.util.terminal.printing import colored, with_rows
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import SCENARIOS, Among
+from onethrone.plugins.applications.checker import downtime_text
 
 LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names. Lost writes are always named."""

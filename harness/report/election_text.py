@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from itertools import islice
 
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.report.changes.losses import LeadershipLoss
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import Quote
@@ -18,8 +18,8 @@ from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.members import change_name
 from onethrone.harness.report.outages import Activity
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
-from onethrone.harness.timeline.timeline import InjectedFault
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.timeline import InjectedFault
+from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.nemesis.formatting import join_names
 
 QUOTE_LENGTH_MAX = 300

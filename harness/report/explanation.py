@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.events import grouping
 from onethrone.harness.report.events.evidence import RunEvidence
@@ -32,7 +32,7 @@ from onethrone.harness.report.events.log_differences import LogDifference, log_d
 from onethrone.harness.report.events.sources import SOURCES, all_events, describe_op
 from onethrone.harness.report.events.window import ExplainedPeriod, window_of
 from onethrone.harness.report.formatting import sentence, timestamp, visible
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 
 NEAR_NS = 15_000_000_000
 """The timeline's opening view includes faults that took effect at most this long before the harm."""

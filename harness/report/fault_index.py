@@ -11,7 +11,7 @@ from itertools import accumulate
 from typing import Any, NamedTuple
 
 from onethrone.checker.facts.fact import SLOWING
-from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.nemesis.faults import FAULT_TYPES
 
 Links = frozenset[tuple[str, str]]

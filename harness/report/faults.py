@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
-from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.nemesis.fault_types.delay import Delay
 from onethrone.nemesis.fault_types.interface import STYLES, on_port
 from onethrone.nemesis.faults import FAULT_TYPES, describe_changes, describe_measurements, fault_type_noun, is_refusal

@@ -13,15 +13,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
-from onethrone.checker import downtime_text, ledger
-from onethrone.checker.downtime import ApplicationSummary
-from onethrone.checker.election_kinds import THROUGH_LEASE
-from onethrone.checker.impact import by_badness
-from onethrone.checker.results import ViolationRecord, format_duration
+from onethrone.checker.model import ledger
+from onethrone.checker.model.election_kinds import THROUGH_LEASE
+from onethrone.checker.model.results import ViolationRecord, format_duration
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.violations.impact import by_badness
 from onethrone.harness.report.conclusion import kept_all_writes, own_writes
 from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, mark_of, noun_of, span_of
+from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 
 
 class KeyFigure(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.results import format_duration, seconds
+from onethrone.checker.model.results import format_duration, seconds
 
 US = 1_000
 """Nanoseconds in a microsecond, the unit of the page's data."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from onethrone.checker.schema import RunOp, ServerEntry
+from onethrone.checker.model.schema import RunOp, ServerEntry
 
 
 def role_label(run: RunOp, host: str, routes: Collection[str]) -> str:

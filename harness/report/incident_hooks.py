@@ -1,7 +1,7 @@
 """The interface through which a report learns about incidents, without importing the code that analyzes them.
 
 A run can involve an incident in two ways: it was imported from the incident's logs, or it repeats the incident's
-faults. To report on a run that may do either, pass `harness.incidents.report.hooks.INCIDENTS`. For a run that cannot,
+faults. To report on a run that may do either, pass `plugins.incidents.report.hooks.INCIDENTS`. For a run that cannot,
 such as a simulated one, pass `NO_INCIDENTS`.
 """
 
@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from onethrone.checker.history import Op
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.vocabulary import Vocabulary
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.changes.table import ChangeTable
 from onethrone.harness.report.explanation import Explanation
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 
 
 class ImportedRunReport(Protocol):

@@ -1,12 +1,12 @@
-"""Says why a run is inconclusive and what to do about it, for each code of `checker.results.Reason`."""
+"""Says why a run is inconclusive and what to do about it, for each code of `checker.model.results.Reason`."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.model.election_kinds import THROUGH_LEASE
+from onethrone.checker.model.wording import describe_cluster
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.wording import describe_cluster
 from onethrone.harness.report.formatting import visible
 
 _QUIETER = "Use a less busy machine, or fewer servers."

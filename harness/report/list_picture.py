@@ -15,7 +15,7 @@ from typing import NamedTuple
 from onethrone.checker.facts import lists
 from onethrone.checker.facts.lists import ListCall
 from onethrone.checker.history import Op
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.formatting import truncate, visible
 
 COLUMNS_MAX = 9

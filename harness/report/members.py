@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness.report.changes.table import ROWS_MAX, most_important
 from onethrone.harness.report.formatting import US, duration, sentence, truncate, visible
-from onethrone.harness.timeline.membership import MembershipHistory, RecordedChange
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.membership import MembershipHistory, RecordedChange
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.nemesis.formatting import join_names
 
 ERROR_MAX = 300

@@ -23,10 +23,9 @@ from typing import NamedTuple
 
 from onethrone.checker.history import read
 from onethrone.checker.history.custom import PREFIX, is_custom
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.formatting import as_dict, visible
@@ -34,11 +33,13 @@ from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import confirm_command, rerun_command
 from onethrone.harness.results.run_op import run_of
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.verdict_file import recheck
-from onethrone.harness.systems import findings, registry
-from onethrone.harness.systems.logs.log_formats import STORES
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.systems import registry
+from onethrone.harness.util.filesystem import files
 from onethrone.nemesis import SEED_MAX
+from onethrone.plugins.incidents.log_formats import STORES
+from onethrone.plugins.known_bugs import findings
 
 TRY_FIX = "Try the release that has the fix"
 ERROR_LINES_MAX = 20

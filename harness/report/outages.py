@@ -17,8 +17,8 @@ from typing import Literal, NamedTuple
 
 from onethrone.harness.report.fault_index import FaultIndex, Impact
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.timeline.timeline import InjectedFault, Timeline
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
 
 ACTIVITIES_MAX = 3
 """Maximum number of activities that are reported for one server."""

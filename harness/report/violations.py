@@ -1,4 +1,4 @@
-"""Builds the report's rows for guarantees and for findings (`checker.levels`).
+"""Builds the report's rows for guarantees and for findings (`checker.model.levels`).
 
 Violations and warnings are shown alike. They share one numbering (`Verdict.findings`), and are grouped into cards by
 their impact. Other findings, such as accepted warnings, have no number and are only listed.
@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from onethrone.checker import catalog
-from onethrone.checker.impact import ImpactSentence
-from onethrone.checker.results import Result, ViolationRecord, format_duration, seconds
-from onethrone.checker.summary import stat_labels
+from onethrone.checker.conclusions.summary import stat_labels
+from onethrone.checker.model.results import Result, ViolationRecord, format_duration, seconds
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.violations.impact import ImpactSentence
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import US, as_dict, duration, format_field, timestamp, visible
 from onethrone.harness.report.list_picture import ListPicture

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.process.embedding import notify
+from onethrone.harness.util.process.embedding import notify
 
 
 @contextlib.contextmanager

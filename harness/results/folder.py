@@ -20,8 +20,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.filesystem import files, provenance
-from onethrone.harness.process.embedding import notify
+from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.process.embedding import notify
 
 STAMP = "%Y%m%dT%H%M%SZ"
 """The `strftime` format of a run folder's name, which is its creation time in UTC."""

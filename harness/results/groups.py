@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import GroupOp, RunOp
+from onethrone.checker.model.schema import GroupOp, RunOp
 
 
 def of_measured_group(ops: Iterable[Op]) -> Iterable[Op]:

@@ -20,7 +20,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.op import Time
-from onethrone.harness.filesystem import files
+from onethrone.harness.util.filesystem import files
 
 FILE_NAME = "log-index.jsonl"
 LINE_BYTES_MAX = 4 << 20

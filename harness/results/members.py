@@ -1,8 +1,8 @@
 """Tracks which hosts are cluster members right now, as far as the controller knows.
 
-The current *members* are the hosts that may be members (`checker.membership`), except those whose removal the system
-has accepted. So a server counts as a member from the `invoke` op of its addition. Only members are targeted by role,
-get clients, and are waited for.
+The current *members* are the hosts that may be members (`checker.model.membership`), except those whose removal the
+system has accepted. So a server counts as a member from the `invoke` op of its addition. Only members are targeted by
+role, get clients, and are waited for.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import threading
 from collections.abc import Iterable, Sequence
 
 from onethrone.checker.history import OpType
-from onethrone.checker.membership import LEARNER, NONE, VOTER, MemberRole, Membership
-from onethrone.checker.schema import Reconfigure
+from onethrone.checker.model.membership import LEARNER, NONE, VOTER, MemberRole, Membership
+from onethrone.checker.model.schema import Reconfigure
 
 
 class CurrentMembers:

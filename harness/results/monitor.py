@@ -1,11 +1,11 @@
 """The cluster monitor, which records what hosts report and keeps a live view of the cluster for the nemesis.
 
 Each report is written to the history as it arrives, with its time converted to the controller's clock. The monitor also
-feeds it to `harness.timeline.leaders`, because a fault that targets "the leader" must know who that is *now*. On top of
-that, the monitor adds a lock, and tracks the `members`, the server `processes` and the lost hosts.
+feeds it to `harness.results.timeline.leaders`, because a fault that targets "the leader" must know who that is *now*.
+On top of that, the monitor adds a lock, and tracks the `members`, the server `processes` and the lost hosts.
 
 When candidates compete for a lease, the other servers form the lock service, and only those servers lead or follow.
-`harness.results.working_candidates` tracks which candidates are working as leader.
+`plugins.leases.runs.working_candidates` tracks which candidates are working as leader.
 
 This view is used to target faults and to show progress. It never affects the verdict, because the checkers read only
 the history.
@@ -21,20 +21,20 @@ from typing import Any, TypeVar
 import msgspec
 
 from onethrone.checker.history import Op, OpType
-from onethrone.checker.leases.watch import OngoingLeadership
-from onethrone.checker.schema import LeaseTerms, Members, Reconfigure
+from onethrone.checker.model.schema import LeaseTerms, Members, Reconfigure
 from onethrone.harness import HarnessError
-from onethrone.harness.process import signals
 from onethrone.harness.results.log_index import LogBatch
 from onethrone.harness.results.members import CurrentMembers
 from onethrone.harness.results.processes import ProcessStates
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.state_text import describe_end, describe_reports, describe_start
-from onethrone.harness.results.working_candidates import WorkingCandidates
-from onethrone.harness.terminal.progress import Progress
-from onethrone.harness.timeline.leaders import Leaders, LeadershipEnd, LeadershipStart
-from onethrone.harness.timeline.transitions import ServerTransition, transition_of
+from onethrone.harness.results.timeline.leaders import Leaders, LeadershipEnd, LeadershipStart
+from onethrone.harness.results.timeline.transitions import ServerTransition, transition_of
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.leases.checker.watch import OngoingLeadership
+from onethrone.plugins.leases.runs.working_candidates import WorkingCandidates
 
 _Answer = TypeVar("_Answer")
 

@@ -25,14 +25,14 @@ from pathlib import Path
 
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, locate, read
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.model.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files
 from onethrone.harness.results import shrink_file
+from onethrone.harness.results.timeline.timeline import STARTING_OPS, Timeline
 from onethrone.harness.results.verdict_file import recheck
-from onethrone.harness.terminal.progress import Work, working
-from onethrone.harness.timeline.timeline import STARTING_OPS, Timeline
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.terminal.progress import Work, working
 
 SUMS = "SHA256SUMS"
 
@@ -59,8 +59,8 @@ def pack(run: Path, out: Path | None = None, paths: Mapping[str, Path] | None = 
     Args:
         out: Where to write the archive. By default it is named by `name_of` and written to the working directory, with
             a number appended if the name is taken.
-        paths: The files to pack, by name in the archive, instead of `files_of` the run. `harness.pack` uses this to
-            keep secrets out.
+        paths: The files to pack, by name in the archive, instead of `files_of` the run. `harness.reproduce.pack` uses
+            this to keep secrets out.
     """
     folder = run_folder(run)
     path = out or Path(name_of(folder))

@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import Any
 
-from onethrone.checker.schema import State
-from onethrone.harness.timeline.transitions import typed
+from onethrone.checker.model.schema import State
+from onethrone.harness.results.timeline.transitions import typed
 
 
 class ProcessStates:

@@ -28,9 +28,10 @@ import msgspec
 
 from onethrone.checker.history import Op, OpType, Writer, custom
 from onethrone.checker.history.op import encode
-from onethrone.harness import HarnessError, Message, Option, masking
-from onethrone.harness.process import standstill
+from onethrone.harness import HarnessError, Message, Option
 from onethrone.harness.results import log_index
+from onethrone.harness.util import masking
+from onethrone.harness.util.process import standstill
 
 NOTE_MAX = 2000
 """Maximum length of a user's note, in characters."""

@@ -13,12 +13,12 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.replication import Replication
-from onethrone.checker.schema import LIMITS, RecordedReplication, RunOp
-from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.checker.model.replication import Replication
+from onethrone.checker.model.schema import LIMITS, RecordedReplication, RunOp
+from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.results.timeline.transitions import typed
 from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
-from onethrone.harness.timeline.transitions import typed
 
 SCHEMA = 1
 LEASE_DEADLINE = "takeover_s"

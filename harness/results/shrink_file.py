@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.plural import plural
-from onethrone.harness.filesystem import files
+from onethrone.checker.text.plural import plural
+from onethrone.harness.util.filesystem import files
 
 FILE = "search.json"
 EXPLANATION = "explanation.txt"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from onethrone.checker.plural import plural
-from onethrone.harness.timeline.leaders import Leaders, Leadership
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.checker.text.plural import plural
+from onethrone.harness.results.timeline.leaders import Leaders, Leadership
+from onethrone.harness.results.timeline.transitions import ServerTransition
 
 
 def describe_start(leadership: Leadership, epoch_word: str, stores: int | None) -> str:

@@ -9,11 +9,11 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.levels import WarningPolicy, level_of, saved_violation_fails
-from onethrone.checker.results import Result
+from onethrone.checker.model.levels import WarningPolicy, level_of, saved_violation_fails
+from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.filesystem import files
 from onethrone.harness.results import run_op, version
+from onethrone.harness.util.filesystem import files
 
 PROGRAM = "onethrone"
 """The key for Onethrone's version. All other keys come from `checker.verdict.Verdict.to_dict`."""

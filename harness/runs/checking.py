@@ -6,15 +6,15 @@ from collections.abc import Iterable
 
 import msgspec
 
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import HarnessError
-from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.plan.custom import load_guarantees
 from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 
 def write_verdict(

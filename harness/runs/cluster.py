@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import HostError, Message, Option, UnusableHosts, UsageError, joined
-from onethrone.harness.hosts import clock_permission, container_sysctls, privileges, reachability, static_addresses
+from onethrone.harness.hosts import clock_permission, privileges, reachability
 from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
 from onethrone.harness.hosts.power_command import client
@@ -28,18 +28,19 @@ from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, PowerCo
 from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECT_DEADLINE_S, CONNECTING_AT_ONCE, UNREACHABLE, Remote
-from onethrone.harness.kubernetes.hosts import PodHosts, pod_hosts
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
-from onethrone.harness.process import signals
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
-from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.services import containers_by_host, describe_service, shared_volumes
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import POD, RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
+from onethrone.plugins.images import container_sysctls, static_addresses
+from onethrone.plugins.images.containers import Container
+from onethrone.plugins.kubernetes.cluster.hosts import PodHosts, pod_hosts
 
 LOGIN_S = 3.0
 """How long a busy machine may take for one SSH login, in seconds."""

@@ -23,11 +23,11 @@ import msgspec
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.interface import HostSpec
-from onethrone.harness.kubernetes.kubectl import Kubectl, KubectlFailed
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
-from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.nemesis.formatting import join_names
+from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, KubectlFailed
+from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
 
 OPTION = Option("yes_i_own_these_hosts", True)
 _GET_CLUSTER_UID = ("get", "namespace", "kube-system", "--output=jsonpath={.metadata.uid}")
@@ -90,7 +90,7 @@ def _cluster_uid(context: str) -> str:
             raise KubectlFailed("its namespace kube-system has no UID")
     except KubectlFailed as error:
         if "(Forbidden)" in error.message:
-            # No run can start without this permission, and `harness.kubernetes.preflight` lists all missing ones.
+            # No run can start without this permission, and the preflight check lists all missing ones.
             return "unknown"
         raise UsageError(
             f"cannot use the context {context}: {error.message}",

@@ -14,8 +14,8 @@ import time
 from collections.abc import Iterator
 
 from onethrone.harness import HarnessError
-from onethrone.harness.process.machine_load import LocalMachine
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.util.process.machine_load import LocalMachine
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.cpu_wait import TICK_NS
 

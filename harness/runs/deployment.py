@@ -24,8 +24,8 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from onethrone.checker.schema import Members, RunOp
-from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, Message, masking
+from onethrone.checker.model.schema import Members, RunOp
+from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, Message
 from onethrone.harness.hosts import leftovers, reboots
 from onethrone.harness.hosts.injector_client import ARCHIVE, Line
 from onethrone.harness.hosts.injectors import Injectors
@@ -46,6 +46,7 @@ from onethrone.harness.runs.servers.status_poller import StatusPoller
 from onethrone.harness.runs.servers.store_leader import StoreLeader
 from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.members import REFUSED, ServerAccess
+from onethrone.harness.util import masking
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Request
 from onethrone.nemesis.injector.actions import STEP_DOWN_S

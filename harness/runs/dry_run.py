@@ -14,14 +14,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.application import longest_proof_ns
-from onethrone.checker.plural import plural
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.text.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
-from onethrone.harness.kubernetes import install
 from onethrone.harness.plan import generated_schedule, run_length, trust
-from onethrone.harness.plan.application import ApplicationPlan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import (
@@ -34,12 +31,10 @@ from onethrone.harness.plan.schema import (
     time_limit_s,
 )
 from onethrone.harness.runs import programs
-from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import ConnectedHosts, connected, spec_with_services
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import (
     Ensemble,
     Node,
@@ -50,6 +45,11 @@ from onethrone.nemesis import grudges
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
+from onethrone.plugins.applications.plan.schema import ApplicationPlan
+from onethrone.plugins.attach.deployment import attach
+from onethrone.plugins.attach.system import AttachedSystem
+from onethrone.plugins.kubernetes.cluster import install
 
 RUN = "RUN"
 """The placeholder for the name of the run's folder."""

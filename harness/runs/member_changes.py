@@ -34,8 +34,8 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from onethrone.checker.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
-from onethrone.checker.schema import ChangeAction, Members, Reconfigure
+from onethrone.checker.model.membership import LEARNER, NONE, ROLE_AFTER, VOTER, Membership, role_in
+from onethrone.checker.model.schema import ChangeAction, Members, Reconfigure
 from onethrone.harness import HostError
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor

@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.membership import NONE
-from onethrone.checker.schema import Members
+from onethrone.checker.model.membership import NONE
+from onethrone.checker.model.schema import Members
 from onethrone.harness.results.monitor import ClusterMonitor
 
 LOG = logging.getLogger(__name__)

@@ -23,22 +23,14 @@ from typing import Any, NamedTuple, cast
 
 import msgspec
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError
-from onethrone.harness.filesystem import files, provenance
-from onethrone.harness.formats import toml
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import (
-    application_checks,
-    application_files,
-    application_options,
-    candidate_options,
     checks,
     custom,
-    guessed_release,
-    kubernetes_copies,
     original_system,
     run_length,
     speedup,
@@ -59,14 +51,22 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import mixed, notation, registry
-from onethrone.harness.systems.lease.file import compose_store, default_hosts
-from onethrone.harness.terminal.progress import Progress
-from onethrone.harness.terminal.progress import current as current_progress
+from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import current as current_progress
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.fault_types.backends import RELEASES
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.generator import MIN_DURATION_S
 from onethrone.nemesis.limits import Limits
+from onethrone.plugins.applications.plan import checks as application_checks
+from onethrone.plugins.applications.plan import files as application_files
+from onethrone.plugins.applications.plan import options as application_options
+from onethrone.plugins.incidents import guessed_release
+from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
+from onethrone.plugins.leases import candidate_options
+from onethrone.plugins.leases.systems.file import compose_store, default_hosts
 
 LAB_SIZE = 3
 """The default number of hosts for a system without a lease, if no option, plan or schedule sets it."""
@@ -143,7 +143,7 @@ def boot_compose_once(
         store = compose_store(path, notation.settings_table(one for one in settings if "=" in one))
         if not (store or registry.is_compose(spec.name)):
             return spec.name
-        from onethrone.harness.runs import first_boot  # loads paramiko, which is too slow for shell completion
+        from onethrone.plugins.compose import first_boot  # loads paramiko, which is too slow for shell completion
 
         def check_options(guessed: Path) -> first_boot.BootOptions:
             plan = _checked_before_boot(guessed, options)
@@ -239,7 +239,7 @@ def _time_limit_warning(plan: plans.Plan) -> str | None:
     The system's default timeouts are assumed, because the real ones are not known before the first boot.
     """
     from onethrone.harness.runs.scheduling import run_schedule
-    from onethrone.harness.systems.compose.system import mentioned_systems
+    from onethrone.plugins.compose.system import mentioned_systems
 
     if not plan.time.limit_s or plan.nemesis.schedule or registry.is_lease(plan.system):
         return None
@@ -277,11 +277,11 @@ def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack,
 def with_pods(plan: plans.Plan, options: Options, where: Path | str, *, dry_run: bool = False) -> plans.Plan:
     """Returns a Kubernetes plan with its pods as hosts, and any other plan unchanged. Raises UsageError.
 
-    This may install the system once (`harness.kubernetes.host_names`). `where` is the plan's file.
+    This may install the system once (`plugins.kubernetes.cluster.host_names`). `where` is the plan's file.
     """
     if not plan.kubernetes.enabled:
         return plan
-    from onethrone.harness.kubernetes import host_names  # too slow to import for shell completion
+    from onethrone.plugins.kubernetes.cluster import host_names  # too slow to import for shell completion
 
     toml.raise_problems(where, checks.kubernetes_problems(plan))
     plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))

@@ -26,20 +26,21 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from onethrone.harness import DeadlinePassed, UsageError
-from onethrone.harness.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
-from onethrone.harness.process import signals
 from onethrone.harness.results import run_op
-from onethrone.harness.systems import tools
-from onethrone.harness.systems.container_on_host import NOT_STARTED
 from onethrone.harness.systems.interface import Program, ServerSpec, System
 from onethrone.harness.systems.oldest_releases import OldestRelease, version_in
-from onethrone.harness.systems.packages import program_cache, pypi
+from onethrone.harness.systems.packages import program_cache
 from onethrone.harness.systems.packages.program_cache import ProgramTree, UnavailableProgram
 from onethrone.harness.systems.programs import SOURCES, fetched, requirements_of
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.filesystem.user_dirs import PROGRAM_LINKS
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.formatting import join_names
+from onethrone.plugins.images import tools
+from onethrone.plugins.images.container_on_host import NOT_STARTED
+from onethrone.plugins.pypi import pypi
 
 HIDDEN = "The hosts cannot see your local files: lab hosts hide /tmp, /var/tmp, /home and /root."
 """The usual reason why a host lacks a program that the user has."""

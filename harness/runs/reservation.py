@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.hosts.provision.interface import HostSpec
+from onethrone.harness.util.filesystem import user_dirs
 
 WAIT_S = 3600.0
 """Seconds that a cluster waits for its hosts."""

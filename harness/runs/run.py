@@ -42,18 +42,15 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from onethrone.checker.failovers import why_no_deadline
-from onethrone.checker.leases.failover import describe_unenforced
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Valid
-from onethrone.checker.schema import RunOp
-from onethrone.checker.summary import Untestable
+from onethrone.checker.analysis.failovers import why_no_deadline
+from onethrone.checker.conclusions.summary import Untestable
+from onethrone.checker.model.results import Valid
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError
 from onethrone.harness.hosts import STATE_DIRECTORY
-from onethrone.harness.incidents.analysis import summary_file
 from onethrone.harness.plan import generated_schedule, latency, run_length
-from onethrone.harness.plan.application import CLIENT_HOST
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.hosts import spec_with_spares
@@ -66,7 +63,6 @@ from onethrone.harness.plan.schema import (
     roles_of,
     system_of,
 )
-from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.report.formatting import sentence
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import verdict_file
@@ -76,15 +72,12 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.rerun import confirm_command
 from onethrone.harness.runs import programs
-from onethrone.harness.runs.application_hint import application_hint
-from onethrone.harness.runs.attach import AttachedDeployment, attach
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.cluster import ConnectedHosts, open_cluster
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections import rules_of
-from onethrone.harness.runs.elections.first_work import NoWorkReported
 from onethrone.harness.runs.error_text import describe_error, first_line
-from onethrone.harness.runs.in_pods.deployment import PodDeployment
+from onethrone.harness.runs.live_view import screen
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.failed_start import NoFirstLeader
 from onethrone.harness.runs.phases.faults import LiveHandler
@@ -96,16 +89,23 @@ from onethrone.harness.runs.servers.dns_names import nodes_of
 from onethrone.harness.runs.servers.intake import NoEpochs
 from onethrone.harness.runs.servers.releases import InstalledRelease, Releases
 from onethrone.harness.runs.servers.startup import SetupFailed
-from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog
 from onethrone.harness.systems.services import WithServices
-from onethrone.harness.terminal.progress import LogFile, Progress
-from onethrone.harness.watch import screen
+from onethrone.harness.util.process import exit_codes, signals
+from onethrone.harness.util.terminal.progress import LogFile, Progress
 from onethrone.harness.workloads.workers import UnusableClients
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, check_actions
 from onethrone.nemesis.generator import POD_SLACK
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST
+from onethrone.plugins.applications.runs.hint import application_hint
+from onethrone.plugins.attach.deployment import AttachedDeployment, attach
+from onethrone.plugins.attach.system import AttachedSystem
+from onethrone.plugins.incidents.analysis import summary_file
+from onethrone.plugins.kubernetes.runs.deployment import PodDeployment
+from onethrone.plugins.leases.checker.failover import describe_unenforced
+from onethrone.plugins.leases.runs.first_work import NoWorkReported
 
 LOG = logging.getLogger("onethrone.run")
 

@@ -8,12 +8,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import Executor
 from typing import Any, NamedTuple
 
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Valid
-from onethrone.harness.process import signals
+from onethrone.checker.model.results import Valid
+from onethrone.checker.text.plural import plural
 from onethrone.harness.simulator.sweep import SweepSpec, make_pool
-from onethrone.harness.terminal.printing import Row
-from onethrone.harness.terminal.progress import working
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.printing import Row
+from onethrone.harness.util.terminal.progress import working
 from onethrone.node import bugs
 
 BUDGET_S, RARE_BUDGET_S = 60.0, 600.0

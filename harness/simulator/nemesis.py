@@ -19,8 +19,8 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import synonyms
-from onethrone.checker.watch import ConvergenceWatch
+from onethrone.checker.live.watch import ConvergenceWatch
+from onethrone.checker.text import synonyms
 from onethrone.harness import UsageError
 from onethrone.harness.plan.generated_schedule import check_events
 from onethrone.harness.results.monitor import ClusterMonitor

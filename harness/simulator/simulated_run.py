@@ -9,13 +9,13 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS, Op, describe_json_error, encode
-from onethrone.checker.levels import NO_POLICY, WarningPolicy
-from onethrone.checker.results import Valid
+from onethrone.checker.model.levels import NO_POLICY, WarningPolicy
+from onethrone.checker.model.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
+from onethrone.harness.util.filesystem import files
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import SERVERS_MAX, SERVERS_MIN, Schedule
 

@@ -14,12 +14,10 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import catalog, synonyms
+from onethrone.checker import catalog
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.text import synonyms
 from onethrone.harness import Option, UsageError, joined
-from onethrone.harness.filesystem import files
-from onethrone.harness.formats import toml
-from onethrone.harness.formats.toml import Problem
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import warning_policy, written_schedule
 from onethrone.harness.plan.checks import voter_problems
@@ -29,7 +27,10 @@ from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems import registry, timeouts
 from onethrone.harness.systems.onethrone_system import EVENT_LINES
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.formats.toml import Problem
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 

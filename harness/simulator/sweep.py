@@ -32,16 +32,17 @@ from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from onethrone.checker import catalog, fail_on
-from onethrone.checker.group_results import combine
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Valid
-from onethrone.checker.summary import LongestTimes
-from onethrone.harness.process import signals
+from onethrone.checker import catalog
+from onethrone.checker.conclusions import fail_on
+from onethrone.checker.conclusions.group_results import combine
+from onethrone.checker.conclusions.summary import LongestTimes
+from onethrone.checker.model.results import Valid
+from onethrone.checker.text.plural import plural
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.worker import make_processes
+from onethrone.harness.util.process import signals
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 
-from onethrone.checker import synonyms
+from onethrone.checker.text import synonyms
 from onethrone.harness import Message, Option, UsageError
 from onethrone.node import bugs
 

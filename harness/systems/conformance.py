@@ -19,10 +19,10 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from onethrone.checker.schema import KnownLimit
+from onethrone.checker.model.schema import KnownLimit
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.formats.toml import Problem
 from onethrone.harness.systems.interface import Profile, ServerSpec, System, SystemSettings
+from onethrone.harness.util.formats.toml import Problem
 from onethrone.nemesis.fault_types.interface import FaultType
 from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, fault_type_hint

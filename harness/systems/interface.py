@@ -36,17 +36,17 @@ from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
-from onethrone.checker import synonyms
-from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
-from onethrone.checker.replication import Replication
-from onethrone.checker.schema import KnownLimit, LeaseTerms, LookupTimes, Members
-from onethrone.checker.vocabulary import Vocabulary
-from onethrone.harness.systems import container_on_host
-from onethrone.harness.systems.containers import Condition, Container, HealthCheck
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.model.replication import Replication
+from onethrone.checker.model.schema import KnownLimit, LeaseTerms, LookupTimes, Members
+from onethrone.checker.text import synonyms
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.workloads.interface import Application, Clients, Connect
+from onethrone.plugins.images import container_on_host
+from onethrone.plugins.images.containers import Condition, Container, HealthCheck
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
 """The type for a port number in `SystemSettings`. A plan with a value outside 1 to 65535 is rejected."""

@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal
 
-from onethrone.checker.schema import ChangeAction, Members
+from onethrone.checker.model.schema import ChangeAction, Members
 from onethrone.harness import HarnessError
 from onethrone.harness.workloads.connections import describe_error
 from onethrone.harness.workloads.interface import Connect, OperationFailed, OutcomeUnknown

@@ -9,9 +9,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.schema import LookupTimes
-from onethrone.checker.vocabulary import ZAB
-from onethrone.harness.formats import pyz
+from onethrone.checker.model.schema import LookupTimes
+from onethrone.checker.text.vocabulary import ZAB
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
@@ -31,8 +30,9 @@ from onethrone.harness.systems.reports import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.zookeeper import epoch_files
-from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
+from onethrone.harness.systems.zookeeper_protocol import epoch_files
+from onethrone.harness.systems.zookeeper_protocol.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
+from onethrone.harness.util.formats import pyz
 from onethrone.node import bugs
 from onethrone.node.agent.addresses import LOOKUP_TTL_S
 from onethrone.node.config import SNAP_COUNT

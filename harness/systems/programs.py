@@ -14,10 +14,12 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from onethrone.harness.systems.images import sources as images
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.packages import conda, pypi, uploads
+from onethrone.harness.systems.packages import uploads
 from onethrone.harness.systems.packages.program_cache import Platform, ProgramTree, UnavailableProgram, cached
+from onethrone.plugins.conda import conda
+from onethrone.plugins.images import sources as images
+from onethrone.plugins.pypi import pypi
 
 SOURCES = ("conda", "pypi", "upload", "image", "debian")
 _NAME = re.compile(r"\w[\w.+-]{0,99}", re.ASCII)

@@ -3,7 +3,7 @@
     create("zookeeper", settings, ensemble)          built in, or an entry point in the group `onethrone.systems`
     create("mongodb", ...)                           a TOML system of the catalog: `catalog/mongodb/system.toml`
     create("tests.toys.claimant:Claimant", ...)      a class in an importable module, or in the working directory
-    create("./thing.toml", ...)                      a TOML system (`harness.systems.toml_system`)
+    create("./thing.toml", ...)                      a TOML system (`plugins.system_files`)
 
 A built-in system is not registered anywhere.  The system `my-store` is the class `MyStore` in `my_store_system.py` of
 this package, or in `my_store/system.py` if it has several files.  The case of the class's name does not matter.
@@ -16,7 +16,6 @@ import importlib
 import importlib.machinery
 import importlib.metadata
 import importlib.util
-import inspect
 import os
 import re
 import sys
@@ -26,45 +25,38 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.extension import ExtensionPoint, Loader, Named, by_name
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import provenance
-from onethrone.harness.formats import toml
-from onethrone.harness.systems import catalog, conformance, kubernetes_files, oldest_releases
+from onethrone.harness.systems import conformance, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
-from onethrone.harness.systems.logs.log_formats import LogFormat, SupportsImport
 from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
+from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.formats import toml
+from onethrone.plugins import catalog
+from onethrone.plugins.incidents.log_formats import LogFormat, SupportsImport
+from onethrone.plugins.kubernetes.systems import kubernetes_files
 
-GROUP = "onethrone.systems"
+SYSTEMS: ExtensionPoint[Named[type[System]]] = ExtensionPoint("systems")
 DEFAULT = "onethrone"
 LABELED = "labeled"
 """The system of a Kubernetes plan with `leader_label` or `leader_lease`. It is not listed, as it cannot be started."""
-_LEASE = "onethrone.harness.systems.lease.system"
+_LEASE = "onethrone.plugins.leases.systems.system"
 """The module for lease-based elections. It is imported late, because it uses this module to find the lock service."""
-_COMPOSE = "onethrone.harness.systems.compose.system"
+_COMPOSE = "onethrone.plugins.compose.system"
 """The module for Compose files. It is imported late, because it uses this module to find the members' system."""
-_FILE_LOADERS = ("compose", "lease", "toml_system")
-"""The folders whose `system.py` builds plug-ins from files, and is not a plug-in itself."""
+
+
+def _built_in() -> type[System]:
+    from onethrone.harness.systems.onethrone_system import Onethrone
+
+    return Onethrone
 
 
 @cache
-def _built_ins() -> dict[str, str]:
-    """Returns the module of each built-in system that is written in Python, by the system's name."""
-    package = Path(__file__).parent
-    modules = {file.stem.removesuffix("_system"): file.stem for file in package.glob("*_system.py")}
-    modules |= {file.parent.name: f"{file.parent.name}.system" for file in package.glob("*/system.py")}
-    return {
-        name.replace("_", "-"): f"{__package__}.{module}"
-        for name, module in modules.items()
-        if name not in _FILE_LOADERS
-    }
-
-
-@cache
-def _plug_ins() -> dict[str, str]:
-    """Returns `MODULE:CLASS` for each installed Python system, by name. A package cannot override a built-in system."""
-    targets = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=GROUP)}
-    return targets | {name: f"{module}:{name.title().replace('-', '')}" for name, module in _built_ins().items()}
+def _plug_ins() -> dict[str, Loader[type[System]]]:
+    """Returns the loader of each installed system, by name. A plug-in cannot replace the built-in server."""
+    return {name: load for name, (_, load) in by_name(SYSTEMS).items()} | {DEFAULT: _built_in}
 
 
 @cache
@@ -212,10 +204,15 @@ def load(name: str) -> type[System]:
         loader: Callable[[Path], type[System]] = importlib.import_module(builder).load_class
         return loader(Path(name))
     if file := file_of(name):
-        from onethrone.harness.systems.toml_system.system import load_class  # RE2 is slow to import
+        from onethrone.plugins.system_files.system import load_class  # RE2 is slow to import
 
         return load_class(file)
-    target = name if ":" in name else {**_plug_ins(), LABELED: f"{__package__}.labeled:Labeled"}.get(name)
+    if load_named := _plug_ins().get(name):
+        with conformance.user_code(f"importing {name!r}", load_named.__module__):
+            named = load_named()
+        conformance.check_class(name, named)
+        return named
+    target = name if ":" in name else {LABELED: "onethrone.plugins.kubernetes.systems.labeled:Labeled"}.get(name)
     if target is None and os.path.isfile(name + FILE):
         raise UsageError(f"unknown system {name!r} (did you mean the file {name}{FILE}?)")
     if target is None or target.partition(":")[2][:1].isdigit():  # an image tag, as in "redis:7"
@@ -231,9 +228,6 @@ def load(name: str) -> type[System]:
         except ImportError as error:
             hint = f". {NO_IMAGES}" if error.name == module and attribute.islower() else ""  # "redis:latest"
             raise UsageError(f"{name!r} cannot be imported: {error}{hint}") from None
-    if name in _built_ins():
-        classes = {own.lower(): own for own, _ in inspect.getmembers(imported, inspect.isclass)}
-        attribute = classes.get(attribute.lower(), attribute)
     plug_in: type[System] | None = getattr(imported, attribute, None)
     if not isinstance(plug_in, type):
         raise UsageError(f"{name!r} is not a valid system plug-in: {module} has no class {attribute!r}")
@@ -247,7 +241,7 @@ def create(name: str, settings: SystemSettings | None, ensemble: Ensemble) -> Sy
     oldest_releases.require_for_settings(plug_in, settings)
     with conformance.user_code(f"creating {name!r}", plug_in.__module__):
         system = plug_in(plug_in.Settings() if settings is None else settings, ensemble)
-    if not plug_in.__module__.startswith(f"{__package__}."):  # commands read a profile before they check their plan
+    if not plug_in.__module__.startswith("onethrone."):  # commands read a profile before they check their plan
         conformance.check_profile(system)
     return system
 
@@ -307,7 +301,7 @@ def has_releases(name: str) -> bool:
 @cache
 def log_formats() -> tuple[LogFormat, ...]:
     """Returns all log formats that `onethrone import` recognizes. Plug-ins that cannot be loaded are skipped."""
-    from onethrone.harness.systems.toml_system.log_format import built_in  # RE2 is slow to import
+    from onethrone.plugins.system_files.log_format import built_in  # RE2 is slow to import
 
     formats: list[LogFormat] = []
     for name in sorted(_plug_ins()):
@@ -323,7 +317,7 @@ def log_format(name: str) -> LogFormat:
     if name in formats:
         return formats[name]
     if name.endswith(FILE) or in_catalog(name):
-        from onethrone.harness.systems.toml_system import log_format as toml_format
+        from onethrone.plugins.system_files import log_format as toml_format
 
         return toml_format.load(_catalog().get(name) or Path(name), run_as=name if in_catalog(name) else "")
     if ":" in name and issubclass(plug_in := load(name), SupportsImport):

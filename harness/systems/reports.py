@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Protocol
 
-from onethrone.checker import synonyms
+from onethrone.checker.text import synonyms
 
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 """A server's role, under ZooKeeper's names.  `LOOKING` means that it has no leader, like a candidate in Raft."""

@@ -18,12 +18,12 @@ from dataclasses import replace
 from typing import Any, get_args
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.containers import Condition, Container, HealthCheck, Service, Volume, exec_command
-from onethrone.harness.systems.images import config
 from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.reports import ServerReport
 from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.plugins.images import config
+from onethrone.plugins.images.containers import Condition, Container, HealthCheck, Service, Volume, exec_command
 
 LOG = "service.log"
 ONLY_SERVERS = "this fault type can only target a server, not a supporting service"

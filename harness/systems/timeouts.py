@@ -28,8 +28,8 @@ from typing import Annotated, NamedTuple, Protocol, TypeVar, get_args, get_origi
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.formats import durations, toml
 from onethrone.harness.systems.interface import System, SystemSettings
+from onethrone.harness.util.formats import durations, toml
 
 SPEEDUP_MAX = 1000
 """The greatest speedup, which is also the most that `--speedup` accepts."""

@@ -30,7 +30,7 @@ from typing import Any, ClassVar, TypeVar
 
 import msgspec
 
-from onethrone.checker.custom import describe_error
+from onethrone.checker.guarantees.custom import describe_error
 from onethrone.checker.history import OpType
 from onethrone.checker.history.custom import FIRST_PROCESS, PREFIX
 from onethrone.harness import UsageError

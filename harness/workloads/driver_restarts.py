@@ -24,7 +24,7 @@ from typing import Protocol, runtime_checkable
 RESTART_CORES = 0.02
 """The CPU that one worker's restarts should use at most."""
 BACKOFF_S_MAX = 6.0
-"""Together with a timeout, this is less than `checker.forwarding.RETRY_NS`."""
+"""Together with a timeout, this is less than `checker.deadlines.forwarding.RETRY_NS`."""
 
 
 @runtime_checkable

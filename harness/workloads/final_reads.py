@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple, cast
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness.workloads.appends import Appends
 from onethrone.harness.workloads.interface import ClientError, OutcomeUnknown, RegisterClient
 from onethrone.harness.workloads.operations import NO_SESSION, Caller, IncompleteList, RegisterOperations, blames_server

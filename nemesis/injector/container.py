@@ -1,4 +1,4 @@
-"""The injector's view of a server's container, which `harness.systems.container_on_host` starts and describes.
+"""The injector's view of a server's container, which `plugins.images.container_on_host` starts and describes.
 
 The key `container` of a server's definition is the container's folder. The launcher keeps `status.json` there:
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import onethrone
-from onethrone.harness.process.embedding import embedded
-from onethrone.harness.terminal.progress import LOG, LogFile
+from onethrone.harness.util.process.embedding import embedded
+from onethrone.harness.util.terminal.progress import LOG, LogFile
 from tests.support.lab_runs import faults, until
 from tests.support.processes import wait_for_exit
 

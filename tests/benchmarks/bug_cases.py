@@ -18,12 +18,12 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.shrink import case_file as cases
-from onethrone.harness.shrink.case_file import SavedCase
-from onethrone.harness.shrink.run import smallest
-from onethrone.harness.shrink.search import Case, size
+from onethrone.harness.reproduce.shrink import case_file as cases
+from onethrone.harness.reproduce.shrink.case_file import SavedCase
+from onethrone.harness.reproduce.shrink.run import smallest
+from onethrone.harness.reproduce.shrink.search import Case, size
 from onethrone.harness.simulator.bug_search import find_bug
 from onethrone.harness.simulator.source_run import SourceRun
 from onethrone.harness.simulator.sweep import SweepSpec

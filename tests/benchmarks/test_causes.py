@@ -18,7 +18,7 @@ import pytest
 from msgspec.structs import replace
 
 from onethrone.harness.report.explanation import Explanation, explanation_of
-from onethrone.harness.shrink.case_file import SavedCase, load
+from onethrone.harness.reproduce.shrink.case_file import SavedCase, load
 from tests.support.generated_schedules import generate
 
 CASES = Path(__file__).parents[1] / "bugs"

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import pytest
 
-from onethrone.checker import run_stats
+from onethrone.checker.analysis import run_stats
 from onethrone.checker.facts.conditions import certain_majority
 from onethrone.checker.history import Op, read
 from onethrone.checker.loading import load_readable

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.benchmarks.first_lines import seconds_until
-from tests.harness.systems.images import systems
+from tests.plugins.images import systems
 from tests.support import images
 from tests.support.processes import ONETHRONE
 

@@ -22,7 +22,7 @@ from typing import NamedTuple
 import pytest
 from playwright.sync_api import Browser, Page
 
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.replay.messages import Exchange
 from onethrone.harness.report.build import build

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.series.failover import metrics
-from onethrone.harness.series.failover.tolerance import PRECISION
+from onethrone.plugins.failover_times import metrics
+from onethrone.plugins.failover_times.tolerance import PRECISION
 from tests.journeys.command import onethrone
 
 pytestmark = [pytest.mark.benchmark, pytest.mark.timeout(600)]

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.results import Result
+from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.random_leases import random_lease_history

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone.checker.results import Result
+from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict
 from tests.checker.history_builder import HistoryBuilder
 

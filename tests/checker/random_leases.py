@@ -11,8 +11,8 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
-from onethrone.harness.systems.lease.work_reports_on_host import CandidateEvent as Line
-from onethrone.harness.systems.lease.work_reports_on_host import WorkReportCollapser
+from onethrone.plugins.leases.systems.work_reports_on_host import CandidateEvent as Line
+from onethrone.plugins.leases.systems.work_reports_on_host import WorkReportCollapser
 from tests.checker.lease_faults import FAULT_TYPES, LENGTHS, TARGETS, Nemesis
 from tests.checker.lease_world import BUGS, SECOND, Setup, Steps, Value, World
 from tests.checker.random_dns_faults import with_dns_faults

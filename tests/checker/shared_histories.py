@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.custom import Violation
+from onethrone.checker.guarantees.custom import Violation
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.checker.verdict import Verdict, check

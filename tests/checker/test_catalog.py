@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker import catalog
-from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.facts.fact import ON_HOSTS
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import FAULT_TYPES
 from tests.checker.history_builder import HistoryBuilder, good

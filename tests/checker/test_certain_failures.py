@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.certain_failures import certain_failures
 from onethrone.checker.history import read
+from onethrone.checker.live.certain_failures import certain_failures
 from onethrone.checker.verdict import check
 from onethrone.harness.report.conclusion import conclusion
 from tests.checker.history_builder import CONVERGENCE_S, HistoryBuilder, good

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.custom import COUNTED_MAX, NotTested, Violation
+from onethrone.checker.guarantees.custom import COUNTED_MAX, NotTested, Violation
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.checker.verdict import check
@@ -86,7 +86,7 @@ def test_violations_before_an_exception_count(tmp_path: Path) -> None:
 
 
 def test_an_endless_guarantee_is_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("onethrone.checker.custom.COUNTED_MAX", COUNTED_MAX // 500)
+    monkeypatch.setattr("onethrone.checker.guarantees.custom.COUNTED_MAX", COUNTED_MAX // 500)
     verdict = checked(with_put(), tmp_path, lambda ops: iter(lambda: Violation("again"), None))
     assert verdict.results[-1].violation_count == COUNTED_MAX // 500
 

@@ -9,9 +9,10 @@ import msgspec
 import pytest
 
 from onethrone import checker
-from onethrone.checker import catalog, op_types, schema
+from onethrone.checker import catalog
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
+from onethrone.checker.model import op_types, schema
 from onethrone.checker.verdict import check
 
 PAGES = {name: (Path(__file__).parents[2] / "docs" / name).read_text() for name in ("history.md", "checking.md")}

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import group_results
+from onethrone.checker.conclusions import group_results
 from onethrone.checker.history import HistoryError
 from onethrone.checker.loading import load
-from onethrone.checker.results import Reason, Result, not_reported
+from onethrone.checker.model.results import Reason, Result, not_reported
 from onethrone.checker.verdict import check
 from tests.checker.clock_errors import SECOND, assert_spans, report, split
 from tests.checker.history_builder import HistoryBuilder, good

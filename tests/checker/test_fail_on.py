@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.levels import NO_POLICY, WarningPolicy
+from onethrone.checker.model.levels import NO_POLICY, WarningPolicy
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.plan import warning_policy

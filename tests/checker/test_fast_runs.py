@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.custom import Violation
+from onethrone.checker.guarantees.custom import Violation
 from onethrone.checker.history import Op
-from onethrone.checker.watch import ConvergenceWatch
+from onethrone.checker.live.watch import ConvergenceWatch
 from onethrone.harness.results import verdict_file
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.checker.lease_builder import LeaseHistoryBuilder, handover

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from onethrone.checker import catalog
-from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.history import History, HistoryError
-from onethrone.checker.results import format_duration, seconds
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
+from onethrone.checker.model.results import format_duration, seconds
 from onethrone.checker.verdict import Verdict, check
 
 FOLDER = Path(__file__).parent.parent / "histories"

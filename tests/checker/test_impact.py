@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from onethrone.checker import catalog
-from onethrone.checker.impact import impact_of, worst_first
-from onethrone.checker.results import Result, ViolationRecord
-from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.checker.model.results import Result, ViolationRecord
+from onethrone.checker.text.vocabulary import ZAB, Vocabulary
+from onethrone.checker.violations.impact import impact_of, worst_first
 
 
 def violation(

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.insufficient_testing import MEMBERSHIP_FAULT_TYPES
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.checker.conclusions.insufficient_testing import MEMBERSHIP_FAULT_TYPES
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.nemesis.faults import FAULT_TYPES
 from tests.checker.history_builder import good
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.checker.levels import WarningPolicy
+from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.verdict import check
 from onethrone.harness.report.conclusion import conclusion
 from tests.checker.history_builder import good

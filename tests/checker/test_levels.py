@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker import catalog, levels
-from onethrone.checker.impact import to_list
-from onethrone.checker.levels import WarningPolicy
-from onethrone.checker.results import VIOLATIONS_MAX, ViolationRecord
+from onethrone.checker import catalog
+from onethrone.checker.model import levels
+from onethrone.checker.model.levels import WarningPolicy
+from onethrone.checker.model.results import VIOLATIONS_MAX, ViolationRecord
 from onethrone.checker.verdict import check
+from onethrone.checker.violations.impact import to_list
 from onethrone.harness.report.conclusion import conclusion
 from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
 from tests.checker.history_builder import HistoryBuilder, good

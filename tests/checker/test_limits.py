@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import tcp_backoff
+from onethrone.checker.analysis import tcp_backoff
+from onethrone.checker.analysis.reported_errors import LoggedErrorCounter
 from onethrone.checker.history import HistoryError, Op, Writer, encode, read, reader
 from onethrone.checker.loading import load
-from onethrone.checker.reported_errors import LoggedErrorCounter
 from onethrone.checker.verdict import check
 from tests.checker.history_builder import good
 

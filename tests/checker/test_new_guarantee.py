@@ -19,9 +19,9 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.checker.guarantees import epochs
-from onethrone.checker.impact import impact_of
-from onethrone.checker.results import Result, ViolationRecord
-from onethrone.checker.vocabulary import ZAB
+from onethrone.checker.model.results import Result, ViolationRecord
+from onethrone.checker.text.vocabulary import ZAB
+from onethrone.checker.violations.impact import impact_of
 
 ROOT = Path(__file__).parents[2]
 STATEMENT = "No leader is elected after the second epoch."

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 
 ROOT = Path(__file__).resolve().parents[2]
 PRINTED = ("run", "fault", "seed", "reason", "batch", "op", "event", "kind", "violation", "transition", "world")
@@ -19,7 +19,9 @@ def test_one_is_singular_and_everything_else_plural() -> None:
     assert plural(2, "lost batch", "lost batches") == "2 lost batches"
 
 
-@pytest.mark.parametrize("folder", ["checker", "harness/cli", "harness/shrink", "harness/replay", "harness/watch"])
+@pytest.mark.parametrize(
+    "folder", ["checker", "harness/cli", "harness/reproduce/shrink", "harness/replay", "harness/runs/live_view"]
+)
 def test_no_message_puts_a_plural_behind_a_number_that_may_be_one(folder: str) -> None:
     pattern = re.compile(r"\{[^{}]*\} (more )?(" + "|".join(f"{one}(s|es)" for one in PRINTED) + r")\b(?!/s)")
     offenders = [

@@ -9,7 +9,7 @@ from itertools import combinations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.checker.quorums import Quorum
+from onethrone.checker.model.quorums import Quorum
 from tests.checker.referee.case import is_quorum
 
 IsQuorum = Callable[[Collection[int]], bool]

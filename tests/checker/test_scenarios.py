@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.scenario_evidence import EVIDENCE_CHECKS
-from onethrone.checker.scenarios import Reach
+from onethrone.checker.conclusions.scenario_evidence import EVIDENCE_CHECKS
+from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import Sign
 from tests.checker.history_builder import HistoryBuilder, partition

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from onethrone.checker import catalog
-from onethrone.checker.election_kinds import AMONG_SERVERS
-from onethrone.checker.group_results import combine
-from onethrone.checker.results import VIOLATIONS_MAX, Valid
+from onethrone.checker.conclusions.group_results import combine
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
+from onethrone.checker.model.results import VIOLATIONS_MAX, Valid
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.history_builder import HistoryBuilder, good, partition
 

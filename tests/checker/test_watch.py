@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from onethrone.checker.history import encode
-from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
+from onethrone.checker.live.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
 from tests.checker.history_builder import CONVERGENCE_S, STEPPING_DOWN_S, HistoryBuilder, partition
 from tests.checker.membership_builder import FOUR, Changes
 from tests.checker.primary_builder import behind_proxy

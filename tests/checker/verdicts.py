@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from tests.checker.history_builder import HistoryBuilder
 

@@ -25,23 +25,25 @@ import pytest
 
 import onethrone as api
 from onethrone import _old_files, _old_names, errors, systems, testing
-from onethrone.checker import catalog, history, results, scenario_evidence, verdict
+from onethrone.checker import catalog, history, verdict
+from onethrone.checker.conclusions import scenario_evidence
+from onethrone.checker.model import results
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaign_plan
 from onethrone.harness.cli import commands, old_options
-from onethrone.harness.filesystem import provenance
-from onethrone.harness.formats import toml
-from onethrone.harness.pack.inputs import Inputs
 from onethrone.harness.plan import custom, trust, written_schedule
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.reproduce.pack.inputs import Inputs
 from onethrone.harness.results import shrink_file, verdict_file
-from onethrone.harness.series import runner
-from onethrone.harness.systems.lease import file as lease_file
-from onethrone.harness.systems.toml_system import schema as system_file
-from onethrone.harness.systems.toml_system.tables import SystemFile
+from onethrone.harness.runs.series import runner
+from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.formats import toml
 from onethrone.nemesis import faults, scenarios, targets
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.leases.systems import file as lease_file
+from onethrone.plugins.system_files import schema as system_file
+from onethrone.plugins.system_files.tables import SystemFile
 from tests.journeys.command import onethrone
 
 PUBLIC_MODULES = [importlib.import_module(f"onethrone.{name}") for name in ("api", "cluster", "hosts")]

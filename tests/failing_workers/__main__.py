@@ -37,8 +37,8 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
-from onethrone.harness.process import signals
 from onethrone.harness.runs import consent
+from onethrone.harness.util.process import signals
 from tests.failing_workers.lab_worker import LabWorker, command_line, in_namespaces, write_config
 from tests.failing_workers.table import HEAL_AFTER_S, MODES, FailureMode, Hit, ObservedRun, Outage, deviations
 from tests.support.processes import ONETHRONE

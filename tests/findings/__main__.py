@@ -22,7 +22,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import host_names
-from onethrone.harness.process import exit_codes
+from onethrone.harness.util.process import exit_codes
 from onethrone.nemesis.schedule import Schedule
 from tests.findings.rows import FINDINGS, HERE, Run
 

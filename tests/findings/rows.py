@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.systems.zookeeper.txn_log import OUT_OF_ORDER
+from onethrone.plugins.zookeeper.txn_log import OUT_OF_ORDER
 
 HERE = Path(__file__).parent
 

@@ -13,7 +13,7 @@ import pytest
 
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.written_schedule import complete
-from onethrone.harness.series.shrink_on_hosts import pytest_file
+from onethrone.harness.reproduce.shrink_on_hosts import pytest_file
 from tests.support.paths import TESTS
 from tests.support.shrunk_tests import measured
 
@@ -31,7 +31,7 @@ def python(folder: Path, *arguments: object) -> subprocess.CompletedProcess[str]
 
 
 def run_pytest(test: Path, *options: str) -> subprocess.CompletedProcess[str]:
-    return python(test.parent, "pytest", "-p", "onethrone.pytest_plugin", test.name, *options)
+    return python(test.parent, "pytest", "-p", "onethrone.plugins.pytest.hooks", test.name, *options)
 
 
 def test_it_fails_on_the_bad_release(tmp_path: Path) -> None:

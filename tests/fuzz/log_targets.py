@@ -45,9 +45,7 @@ _OPTIONS: dict[str, list[str] | None] = {
 
 @cache
 def _logs() -> list[list[str]]:
-    paths = sorted(
-        path for folder in ("incidents", "systems") for path in (ROOT / "tests/harness" / folder).rglob("*.log")
-    )
+    paths = sorted((ROOT / "tests/plugins").rglob("*.log"))
     return [path.read_text(errors="replace").splitlines() for path in paths]
 
 

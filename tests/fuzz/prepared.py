@@ -28,9 +28,9 @@ RANDOM_HISTORIES = 40
 @contextlib.contextmanager
 def prepared(folder: Path) -> Iterator[Corpus]:
     """The corpus, made in `folder`; and commands that end where their checks end."""
-    from onethrone.harness.serve.server import serving
     from onethrone.harness.simulator.run import simulate
     from onethrone.harness.simulator.simulated_run import SimulatorSettings
+    from onethrone.plugins.serve.server import serving
 
     for name in ("run", "small", "served"):
         (folder / name).mkdir()
@@ -152,21 +152,21 @@ def _harmless(folder: Path) -> Iterator[None]:
         stack.enter_context(patch.object(subprocess.Popen, "__init__", forbidden))
         for name, replacement in (
             ("os.execv", forbidden),
-            ("onethrone.harness.filesystem.files.temporary_folder", _unwatched_folder),
+            ("onethrone.harness.util.filesystem.files.temporary_folder", _unwatched_folder),
             ("click.shell_completion.BashComplete._check_version", lambda shell: None),
-            ("onethrone.harness.systems.nats.release._installed", lambda version: None),
+            ("onethrone.plugins.nats.release._installed", lambda version: None),
             ("onethrone.harness.hosts.provision.images.HostImage.remove", started),
             ("onethrone.harness.hosts.provision.images.HostImage.size_bytes", 0),
             ("onethrone.harness.hosts.provision.images.Recipe.folder", started),
             ("onethrone.harness.hosts.provision.lab.end", started),
             ("onethrone.harness.hosts.provision.lab.running", list),
             ("onethrone.harness.hosts.ssh.remote.Remote.__init__", started),
-            ("onethrone.harness.kubernetes.kubectl.Kubectl.run", started),
-            ("onethrone.harness.kubernetes.manifests.of_chart", started),
-            ("onethrone.harness.series.bisect.versions._output", started),
-            ("onethrone.harness.systems.packages.conda._solver", started),
-            ("onethrone.harness.systems.packages.pypi._pip", started),
-            ("onethrone.harness.systems.packages.pypi.list_releases", lambda project: saved.RELEASES),
+            ("onethrone.plugins.kubernetes.cluster.kubectl.Kubectl.run", started),
+            ("onethrone.plugins.kubernetes.cluster.manifests.of_chart", started),
+            ("onethrone.plugins.bisect.versions._output", started),
+            ("onethrone.plugins.conda.conda._solver", started),
+            ("onethrone.plugins.pypi.pypi._pip", started),
+            ("onethrone.plugins.pypi.pypi.list_releases", lambda project: saved.RELEASES),
         ):
             stack.enter_context(patch(name, replacement))
         yield
@@ -180,16 +180,16 @@ def _stopping() -> Iterator[None]:
     import onethrone.harness.cli.campaign
     import onethrone.harness.cli.hosts
     import onethrone.harness.cli.simulate
-    import onethrone.harness.formats.pyz
     import onethrone.harness.hosts.provision.registry
+    import onethrone.harness.reproduce.shrink.run
     import onethrone.harness.runs.run
-    import onethrone.harness.series.process
-    import onethrone.harness.serve.catalog
-    import onethrone.harness.serve.live
-    import onethrone.harness.serve.server
-    import onethrone.harness.shrink.run
+    import onethrone.harness.runs.series.process
+    import onethrone.harness.util.formats.pyz
     import onethrone.node.agent.agent
     import onethrone.node.agent.links
+    import onethrone.plugins.serve.catalog
+    import onethrone.plugins.serve.live
+    import onethrone.plugins.serve.server
     from onethrone.harness.simulator.recipe import RunRecipe
 
     def unlocked(controller: Any) -> NoReturn:
@@ -234,7 +234,7 @@ def _stopping() -> Iterator[None]:
         begin(agent)
         agent.stop(0, "it began")
 
-    serve_forever = onethrone.harness.serve.server.ResultsServer.run
+    serve_forever = onethrone.plugins.serve.server.ResultsServer.run
 
     def serving_forever(server: Any) -> None:
         if threading.current_thread() is threading.main_thread():
@@ -244,11 +244,11 @@ def _stopping() -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for owner, name, replacement in (
             (onethrone.harness.runs.run._Run, "execute", started),
-            (onethrone.harness.series.process.RunProcess, "__init__", started),
+            (onethrone.harness.runs.series.process.RunProcess, "__init__", started),
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
-            (onethrone.harness.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case
-            (onethrone.harness.serve.live, "LIVE_RUNS_MAX", 0),
-            (onethrone.harness.formats.pyz, "build", cache(onethrone.harness.formats.pyz.build)),
+            (onethrone.plugins.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case
+            (onethrone.plugins.serve.live, "LIVE_RUNS_MAX", 0),
+            (onethrone.harness.util.formats.pyz, "build", cache(onethrone.harness.util.formats.pyz.build)),
             (onethrone.harness.campaign.planning.host_check, "check", started),
             (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
             (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),
@@ -257,8 +257,8 @@ def _stopping() -> Iterator[None]:
             (onethrone.harness.cli.simulate, "find_bug", started),
             (onethrone.harness.cli.simulate, "find_all_bugs", started),
             (command.Sweep, "run", started),
-            (onethrone.harness.shrink.run, "smallest", started),
-            (onethrone.harness.serve.server.ResultsServer, "run", serving_forever),
+            (onethrone.harness.reproduce.shrink.run, "smallest", started),
+            (onethrone.plugins.serve.server.ResultsServer, "run", serving_forever),
             (onethrone.node.agent.agent.Agent, "run", briefly),
             (onethrone.node.agent.agent.Agent, "listen", listening),
             (onethrone.node.agent.links.Links, "dial", lambda links, effect: None),

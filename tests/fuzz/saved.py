@@ -9,12 +9,12 @@ import msgspec
 
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection, ReleaseRun
-from onethrone.harness.series.failover import schedules
-from onethrone.harness.series.failover.measurement import FailoverPlan, MeasuredSystem, Measurement
-from onethrone.harness.series.runner import Series
+from onethrone.harness.runs.series.runner import Series
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugins.bisect.bisection import BisectedRelease, Bisection, ReleaseRun
+from onethrone.plugins.failover_times import schedules
+from onethrone.plugins.failover_times.measurement import FailoverPlan, MeasuredSystem, Measurement
 
 RELEASES = ("0.3.11", "0.3.12", "0.3.13")
 MEASURED = "runs/1-onethrone/20260101T000000Z"

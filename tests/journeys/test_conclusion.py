@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.checker.model.wording import describe_cluster
 from onethrone.checker.verdict import check
-from onethrone.checker.wording import describe_cluster
 from tests.journeys.command import onethrone
 from tests.journeys.kinds import KINDS
 from tests.support.paths import ROOT

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness.series.reproduction import compare_with_original
+from onethrone.harness.runs.series.reproduction import compare_with_original
 from tests.journeys.command import onethrone
 from tests.journeys.kinds import of_campaign, packed
 from tests.journeys.record import unpack

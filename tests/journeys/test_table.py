@@ -21,9 +21,9 @@ from onethrone.errors import UsageError
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.results import shrink_file
-from onethrone.harness.series import goals
-from onethrone.harness.serve.server import serving
+from onethrone.harness.runs.series import goals
 from onethrone.nemesis import schedule as schedules
+from onethrone.plugins.serve.server import serving
 from tests.journeys import record
 from tests.journeys.command import CommandResult, onethrone
 from tests.journeys.kinds import KINDS, QUICKLY

@@ -11,17 +11,17 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from onethrone import api
-from onethrone.checker.levels import WarningPolicy
+from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.verdict import check
 from onethrone.harness.plan import warning_policy
 from onethrone.harness.plan.file import read
+from onethrone.harness.reproduce.shrink_on_hosts import pytest_file
 from onethrone.harness.results import run_op
 from onethrone.harness.results.shrink_file import ShrunkCase
-from onethrone.harness.series import goals
-from onethrone.harness.series.record import RunRecord
-from onethrone.harness.series.shrink_on_hosts import pytest_file
-from onethrone.harness.serve.server import serving
+from onethrone.harness.runs.series import goals
+from onethrone.harness.runs.series.record import RunRecord
 from onethrone.nemesis import schedule as schedules
+from onethrone.plugins.serve.server import serving
 from tests.journeys.command import onethrone
 from tests.journeys.kinds import with_warnings
 from tests.support.series import end_every_run_like

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from onethrone import Run, load
-from onethrone.harness.systems.nats import release
-from onethrone.harness.systems.nats.settings import NatsSettings
+from onethrone.plugins.nats import release
+from onethrone.plugins.nats.settings import NatsSettings
 from tests.support import images
 from tests.support.kubernetes_cluster import Cluster
 from tests.support.kubernetes_cluster.runs import ALLOW_CONTEXT, EXAMPLES, onethrone

@@ -12,13 +12,14 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness import UsageError, masking
-from onethrone.harness.kubernetes import install, startup
-from onethrone.harness.kubernetes.kubectl import Object
-from onethrone.harness.plan.kubernetes import KubernetesPlan
+from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs import consent
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util import masking
+from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugins.kubernetes.cluster import install, startup
+from onethrone.plugins.kubernetes.cluster.kubectl import Object
+from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
 from tests.support.kubernetes_cluster import NODES, Cluster
 from tests.support.kubernetes_cluster.pods import idle_pod, wait_until_ready
 

@@ -9,7 +9,7 @@ import pytest
 
 from onethrone import load
 from onethrone.checker.history import Op, read
-from onethrone.harness.kubernetes.own_pods import ATTACHED_TO
+from onethrone.plugins.kubernetes.cluster.own_pods import ATTACHED_TO
 from tests.support.injectors import wait_for
 from tests.support.kubernetes_cluster import NODES, Cluster
 from tests.support.kubernetes_cluster.runs import ALLOW_CONTEXT, COMMAND_DEADLINE_S, EXAMPLES, run_plan, started

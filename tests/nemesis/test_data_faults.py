@@ -9,8 +9,8 @@ import pytest
 from onethrone.nemesis import generator
 from onethrone.nemesis.fault_types.data import copy_times
 from onethrone.nemesis.faults import BACKENDS, FaultError, FaultSpec, check, describe_changes
-from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 from tests.support.generated_schedules import generate, generate_for_lease
 
 DATA = ("wipe", "restore", "truncate", "bitflip")

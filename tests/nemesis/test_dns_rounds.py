@@ -10,8 +10,8 @@ import pytest
 from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS, DNS_FAULT_TYPES, MOVE, affordable
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, FaultSpec, default_fault_types
-from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.schedule import Schedule, mistakes
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 from tests.support.generated_schedules import generate, generate_for_lease
 
 JVM = {"nxdomain": 10.0, "servfail": 10.0, "timeout": 20.0, "slow": 20.0, "stale": 30.0}

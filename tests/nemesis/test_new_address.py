@@ -11,13 +11,13 @@ import pytest
 from onethrone.harness.hosts.address_book import SPARES, AddressBook
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems.interface import Node
-from onethrone.harness.systems.toml_system.names import NameIndex
 from onethrone.nemesis.faults import FaultSpec, When, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.schedule_cursor import TimelineEntry
 from onethrone.nemesis.scheduler import Arm, ChangeAfter, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.system_files.names import NameIndex
 
 VIEW = ClusterView(("n1", "n2", "n3"), leader="n2")
 HOMES = {host: f"10.42.0.{host[1]}" for host in VIEW.servers}

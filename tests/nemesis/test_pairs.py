@@ -9,10 +9,10 @@ import pytest
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import DefaultUse, default_fault_types
-from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.pairs import DURING, FAMILIES, PAIRS, least_tried, possible_pairs
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.script import SUPPORTING, Context, Primary, ScenarioScript
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 
 VOTERS = Context(3, default_fault_types(DefaultUse.SERVERS | DefaultUse.DURABLE), SUPPORTING, detect_s=2.0)
 PRIMARY = VOTERS._replace(servers=2, primary=Primary(coordinators=3), detect_s=20.0)

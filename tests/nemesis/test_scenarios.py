@@ -10,8 +10,6 @@ from hypothesis import strategies as st
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
-from onethrone.nemesis.lease_roles import LeaseRoles
-from onethrone.nemesis.pod_faults import PodTraits
 from onethrone.nemesis.scenarios import LONG_PARTITION_S, SCENARIOS, Among, Scenario, Sign, scenario
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor, entries, timed
@@ -27,6 +25,8 @@ from onethrone.nemesis.script import (
     Primary,
     ScenarioScript,
 )
+from onethrone.plugins.kubernetes.nemesis.pod_faults import PodTraits
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 from tests.support.generated_schedules import generate
 
 EVENTS = (LOOKING, ELECTED, "snapshot")

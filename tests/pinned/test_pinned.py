@@ -40,7 +40,7 @@ import pytest
 from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.report.build import build as report_data
-from onethrone.harness.shrink.case_file import load as load_case
+from onethrone.harness.reproduce.shrink.case_file import load as load_case
 from onethrone.harness.simulator.parameters import generate_parameters
 from onethrone.harness.simulator.run import schedule_for_seed, simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings

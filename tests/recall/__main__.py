@@ -15,8 +15,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.formats import durations
-from onethrone.harness.process import exit_codes, signals
+from onethrone.harness.util.formats import durations
+from onethrone.harness.util.process import exit_codes, signals
 from tests.findings.__main__ import PAGE
 from tests.recall import attempts, libraries
 from tests.recall.attempts import CAMPAIGN, FAILED, RUNS, Attempt

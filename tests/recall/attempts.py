@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.series import journal
+from onethrone.harness.runs.series import journal
 
 CAMPAIGN, RUNS = "campaign", "runs"
 PASSED, FAILED, INCONCLUSIVE = "passed", "failed", "inconclusive"

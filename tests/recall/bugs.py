@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from onethrone.checker import history
-from onethrone.harness.systems import finding_signatures, findings
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.known_bugs import finding_signatures, findings
 from tests.findings import rows
 from tests.findings.rows import Run
 from tests.recall import libraries

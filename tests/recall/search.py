@@ -24,8 +24,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness.process import exit_codes
 from onethrone.harness.results import verdict_file
+from onethrone.harness.util.process import exit_codes
 from tests.findings.rows import Run
 from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, Attempt
 from tests.recall.bugs import Bug

@@ -20,8 +20,8 @@ from tests.snapshots.transcript import (
     unpack,
 )
 
-LOGS = sorted([*TESTS.glob("logs/*.log"), *TESTS.glob("harness/incidents/importer/excerpts/*.log")])
-CATALOG_LOGS = sorted(TESTS.glob("harness/systems/catalog_logs/*.log"))
+LOGS = sorted([*TESTS.glob("logs/*.log"), *TESTS.glob("plugins/incidents/importer/excerpts/*.log")])
+CATALOG_LOGS = sorted(TESTS.glob("plugins/catalog/catalog_logs/*.log"))
 INCIDENTS = [ROOT / "examples/incident", *sorted(INPUTS.glob("incidents/*"))]
 
 NOW_NS = 1_956_441_600 * 10**9

@@ -14,8 +14,8 @@ import pytest
 from playwright.sync_api import Browser, Dialog, Page, expect, sync_playwright
 
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.incidents.report.hooks import INCIDENTS
 from onethrone.harness.report import write_report
+from onethrone.plugins.incidents.report.hooks import INCIDENTS
 from tests.support.report_histories import ReportHistoryBuilder
 
 ARGS = [

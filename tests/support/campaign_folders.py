@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.summary import LongestTimes
-from onethrone.checker.vocabulary import RAFT, ZAB
+from onethrone.checker.conclusions.summary import LongestTimes
+from onethrone.checker.text.vocabulary import RAFT, ZAB
 from onethrone.harness.campaign.analysis.failure_groups import FollowUp
 from onethrone.harness.campaign.analysis.totals import TIME_UP
 from onethrone.harness.campaign.jobs import host_run

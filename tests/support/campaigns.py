@@ -14,7 +14,7 @@ from typing import Any
 
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import Totals, read_totals
-from onethrone.harness.series import child
+from onethrone.harness.runs.series import child
 from tests.support.processes import ONETHRONE
 
 HOSTLESS = str(Path(__file__).with_name("hostless"))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import functools
 import platform
 
-from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.plugins.conda import conda
 from tests.support import images
 from tests.support.images import Image
 

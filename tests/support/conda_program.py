@@ -9,8 +9,8 @@ import platform
 import subprocess
 import sys
 
-from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.plugins.conda import conda
 
 
 def main(name: str, *arguments: str) -> int:

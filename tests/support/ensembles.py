@@ -23,12 +23,12 @@ from onethrone.harness import HarnessError
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.etcd.settings import EtcdSettings
 from onethrone.harness.systems.interface import Ensemble, Node, ServerSpec, System
 from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, StateReport
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.harness.workloads.interface import ClientError, OperationFailed, SocketLike
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
+from onethrone.plugins.etcd.settings import EtcdSettings
 from tests.support import addresses
 from tests.support.four_letter_words import four_letter_word
 

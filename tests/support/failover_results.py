@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 
-from onethrone.harness.series.failover import metrics
-from onethrone.harness.series.failover.metrics import Failover, FailoverRow
-from onethrone.harness.series.failover.rounds import Round
+from onethrone.plugins.failover_times import metrics
+from onethrone.plugins.failover_times.metrics import Failover, FailoverRow
+from onethrone.plugins.failover_times.rounds import Round
 
 
 def row(lengths: list[float], system: str = "onethrone", fault: str = "kill") -> FailoverRow:

@@ -7,9 +7,9 @@ from typing import Any
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import default_fault_types
-from onethrone.nemesis.lease_roles import LeaseRoles
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Context
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 
 
 def generate(

@@ -32,10 +32,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
-from onethrone.harness.filesystem import files, user_dirs
-from onethrone.harness.systems.images.unpacking import architecture_of
-from onethrone.harness.systems.pysyncobj import release as pysyncobj
-from onethrone.harness.systems.zookeeper.release import DEBIAN as ZOOKEEPER_JARS
+from onethrone.harness.util.filesystem import files, user_dirs
+from onethrone.plugins.images.unpacking import architecture_of
+from onethrone.plugins.pysyncobj import release as pysyncobj
+from onethrone.plugins.zookeeper.release import DEBIAN as ZOOKEEPER_JARS
 
 CACHE = user_dirs.cache() / "test-images"
 """Chosen at import, before a test points XDG_CACHE_HOME elsewhere."""

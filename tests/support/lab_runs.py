@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from onethrone.checker.history import Op, read
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.paths import SCHEDULES

@@ -6,8 +6,8 @@ import itertools
 import random
 from typing import NamedTuple
 
-from onethrone.harness.process.machine_load import LocalMachine, MachineLoad
-from onethrone.harness.series.pool import LabPool
+from onethrone.harness.runs.series.pool import LabPool
+from onethrone.harness.util.process.machine_load import LocalMachine, MachineLoad
 
 GB = 1 << 30
 STEP_S = 1.0

@@ -9,7 +9,7 @@ import pytest
 from markupsafe import Markup
 
 from onethrone.harness.cli.commands import main
-from onethrone.harness.serve.server import serving
+from onethrone.plugins.serve.server import serving
 from tests.support.serving import get
 
 VALID_BY_WORD = {"passed": True, "failed": False, "inconclusive": "unknown"}

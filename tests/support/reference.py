@@ -15,23 +15,24 @@ from importlib import import_module
 
 import msgspec
 
-from onethrone.checker import catalog, levels
+from onethrone.checker import catalog
 from onethrone.checker.deadlines import interface as deadlines
-from onethrone.checker.vocabulary import ZAB
+from onethrone.checker.model import levels
+from onethrone.checker.text.vocabulary import ZAB
 from onethrone.harness import Option
 from onethrone.harness.cli import commands
 from onethrone.harness.plan.options import OPTIONS
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import oldest_releases, registry
-from onethrone.harness.systems.catalog import descriptions
-from onethrone.harness.systems.compose import knowledge
-from onethrone.harness.systems.lease import stores
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.fault_types.interface import PORT, Param, When
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import SCENARIOS, Among
+from onethrone.plugins.catalog import descriptions
+from onethrone.plugins.compose import knowledge
+from onethrone.plugins.leases.systems import stores
 from tests.support.paths import ROOT
 
 PAGES = {
@@ -53,7 +54,7 @@ Row = tuple[str, ...]
 def tables() -> dict[str, list[Row]]:
     """The rows of each table, by its header."""
     return {
-        "| command | purpose |": [(f"`{name}`", summary) for name, summary in commands._SUMMARIES.items()],
+        "| command | purpose |": [(f"`{name}`", command.summary) for name, command in commands.subcommands().items()],
         "| fault type | what goes wrong | needs | parameters |": [
             (f"`{fault_type.name}`", fault_type.doc, fault_type.needs, _params(fault_type.params))
             for _, fault_type in sorted(FAULT_TYPES.items())

@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from onethrone.checker.results import Reason
+from onethrone.checker.model.results import Reason
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.process.standstill import RunningClock
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.run import RunOutcome
-from onethrone.harness.series import process, runner
-from onethrone.harness.series.child import ChildProcess
+from onethrone.harness.runs.series import process, runner
+from onethrone.harness.runs.series.child import ChildProcess
+from onethrone.harness.util.process.standstill import RunningClock
 
 
 def starved(verdict: Verdict) -> Verdict:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness.serve.server import ResultsServer, serving
+from onethrone.plugins.serve.server import ResultsServer, serving
 from tests.support.paths import HISTORIES
 
 LATER = (

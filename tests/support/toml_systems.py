@@ -12,7 +12,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.reports import LogParser, ServerReport
-from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.plugins.system_files.commands_on_host import PREFIX
 
 NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
 

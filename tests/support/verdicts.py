@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.checker.results import Result, ViolationRecord
+from onethrone.checker.model.results import Result, ViolationRecord
 from onethrone.checker.verdict import Verdict
 
 

@@ -4,7 +4,7 @@ Consensus is safe because any two quorums share a server that remembers what it 
 data cannot play that role. So a violation counts only if it can be proved without the servers that lost data.
 
 `changes` says which server lost data when. `breaches` says when that may have left a leader without some writes.
-`checker.fault_impact` decides which violations they explain.
+`checker.violations.fault_impact` decides which violations they explain.
 
 Example, with three servers: n1 leads. n1 and n2 store a write while n3 is isolated. Then n2 is wiped.
 

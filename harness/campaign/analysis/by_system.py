@@ -17,14 +17,14 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from onethrone.checker import catalog
-from onethrone.checker.election_kinds import THROUGH_LEASE
+from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE
+from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.insufficient_testing import NO_CHANGE
-from onethrone.checker.ledger import LOST_WRITE
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Severity
-from onethrone.checker.summary import Untestable
-from onethrone.checker.wording import describe_cluster
+from onethrone.checker.model.election_kinds import THROUGH_LEASE
+from onethrone.checker.model.ledger import LOST_WRITE
+from onethrone.checker.model.results import Severity
+from onethrone.checker.model.wording import describe_cluster
+from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, Occurrences
 from onethrone.harness.campaign.analysis.related_groups import failures_among, origin, split
 from onethrone.harness.campaign.analysis.run_list import RunList

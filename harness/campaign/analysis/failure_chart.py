@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import timestamp
-from onethrone.harness.timeline.timeline import Timeline
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.nemesis.faults import fault_type_noun
 
 LANES_MAX, FAULTS_MAX = 7, 20

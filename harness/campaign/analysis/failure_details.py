@@ -17,26 +17,26 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.plural import plural
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.model.schema import InvalidValue
+from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import ImpactRate, Rate, SystemFailure
 from onethrone.harness.campaign.analysis.failure_chart import FailureChart, chart
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
-from onethrone.harness.filesystem import files
 from onethrone.harness.plan.file import is_on_kubernetes
 from onethrone.harness.report import next_steps as steps
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
 from onethrone.harness.report.next_steps import KnownFinding, NextStep
+from onethrone.harness.reproduce.shrink_on_hosts.pytest_file import runs_needed
 from onethrone.harness.results.folder import FAILURES, resolve
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.results.shrink_file import ShrunkCase
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.verdict_file import recheck
-from onethrone.harness.series import symptoms
-from onethrone.harness.series.shrink_on_hosts.pytest_file import runs_needed
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.runs.series import symptoms
+from onethrone.harness.util.filesystem import files
 
 READ_MAX = 12
 """Maximum number of failures whose runs are read again.  The others get one command."""

@@ -16,13 +16,13 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import SystemFailure
 from onethrone.harness.campaign.analysis.failure_groups import FollowUp
-from onethrone.harness.filesystem import files
 from onethrone.harness.results.folder import FAILURES, is_campaign
+from onethrone.harness.util.filesystem import files
 
 LISTED_MAX = 20
 

@@ -18,8 +18,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import format_duration
+from onethrone.checker.model.results import format_duration
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness.campaign.analysis.run_list import CampaignRun
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job

@@ -19,7 +19,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker.levels import NO_POLICY
+from onethrone.checker.model.levels import NO_POLICY
 from onethrone.harness.campaign.analysis import by_system, failure_details, overview, previous, untested
 from onethrone.harness.campaign.analysis.by_system import SystemWarning
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails

@@ -22,15 +22,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.model.schema import InvalidValue
 from onethrone.harness.campaign.analysis.failure_details import kept, smallest_cases
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
 from onethrone.harness.campaign.analysis.totals import quantity
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.jobs.outcome import Failure
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.harness.results.verdict_file import recheck
-from onethrone.harness.series import goals
-from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.runs.series import goals
 
 EXPECTED_FAILURES = 3
 """If three failures are expected, the chance of seeing none is 5 % (the "rule of three")."""

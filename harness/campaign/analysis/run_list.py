@@ -16,11 +16,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker import fail_on
-from onethrone.checker.levels import NO_POLICY, WarningPolicy
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.summary import LongestTimes
-from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.checker.conclusions import fail_on
+from onethrone.checker.conclusions.summary import LongestTimes
+from onethrone.checker.model.levels import NO_POLICY, WarningPolicy
+from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.reported_errors import LoggedError, describe_count
+from onethrone.checker.analysis.reported_errors import LoggedError, describe_count
 from onethrone.harness.campaign.analysis.run_list import CampaignRun
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.journal import Job

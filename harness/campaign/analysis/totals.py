@@ -21,9 +21,9 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from onethrone.checker.levels import NO_POLICY, WarningPolicy
-from onethrone.checker.scenarios import Reach
-from onethrone.checker.summary import Untestable
+from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.checker.conclusions.summary import Untestable
+from onethrone.checker.model.levels import NO_POLICY, WarningPolicy
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.failure_groups import (

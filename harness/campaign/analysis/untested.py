@@ -17,8 +17,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from onethrone.checker import scenarios
-from onethrone.checker.plural import join_with_and
+from onethrone.checker.conclusions import scenarios
+from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict

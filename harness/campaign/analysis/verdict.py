@@ -24,11 +24,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from onethrone.checker.catalog import rank
-from onethrone.checker.impact import name_cluster
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Valid, format_duration
-from onethrone.checker.summary import Summary, append_sentences
+from onethrone.checker.conclusions.summary import Summary, append_sentences
+from onethrone.checker.model.results import Valid, format_duration
+from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.verdict import Outcome
+from onethrone.checker.violations.impact import name_cluster
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult, SystemWarning, in_sentence
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
@@ -36,7 +36,7 @@ from onethrone.harness.campaign.analysis.reruns import describe_possible_violati
 from onethrone.harness.campaign.analysis.run_list import RunList
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
 from onethrone.harness.campaign.planning.plan import CampaignPlan
-from onethrone.harness.process import exit_codes
+from onethrone.harness.util.process import exit_codes
 
 _ERRORS_FAIL = "The plan treats logged errors as failures (fail_on_reported_errors)."
 NAMED_MAX = 4

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import msgspec
 
-from onethrone.checker import downtime_text
-from onethrone.checker.downtime import ApplicationSummary
-from onethrone.checker.plural import plural
-from onethrone.checker.results import format_duration, seconds
+from onethrone.checker.model.results import format_duration, seconds
+from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
+from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 
 
 class ApplicationTotals(msgspec.Struct, frozen=True):

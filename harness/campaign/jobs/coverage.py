@@ -6,9 +6,9 @@ The history is read in order of time, into a timeline and the checker's time bre
 *   `refused`     fault type -> how often it failed, had no effect, or was not verified.
 
 An *election* is an interval in which there was a healthy majority but no leader, according to the time breakdown
-(`checker.run_stats`). It is attributed to the last action of the nemesis before it: "kill" (the fault started),
-"kill over" (it ended), or "start". Durations go into 20 bins per decade, so a whole campaign needs a few hundred
-numbers, and quantiles are accurate to 6 %.
+(`checker.analysis.run_stats`). It is attributed to the last action of the nemesis before it: "kill" (the fault
+started), "kill over" (it ended), or "start". Durations go into 20 bins per decade, so a whole campaign needs a few
+hundred numbers, and quantiles are accurate to 6 %.
 
 In a run with many groups, only the elections of the last group that was created before the faults are counted.
 
@@ -34,19 +34,20 @@ from typing import Annotated, Any
 
 import msgspec
 
-from onethrone.checker import run_stats, scenarios
-from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.analysis import run_stats
+from onethrone.checker.conclusions import scenarios
+from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.loading import load_readable
-from onethrone.checker.plural import plural
-from onethrone.checker.scenarios import Reach
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.journal import Amount, Measure
-from onethrone.harness.report.changes.lease_failovers import lease_failovers_of
 from onethrone.harness.results.groups import of_measured_group
-from onethrone.harness.timeline.timeline import FaultStep, InjectedFault, Timeline
+from onethrone.harness.results.timeline.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.targets import TARGETS
+from onethrone.plugins.leases.report.failovers import lease_failovers_of
 
 BINS_PER_DECADE = 20
 SLOWEST, SLOWEST_SHOWN = 10, 3
@@ -118,7 +119,10 @@ class Coverage(msgspec.Struct):
     epochs: Amount = 0
     """The number of leaderships, with or without an epoch."""
     failovers: Amount | None = None
-    """The runs' failovers, with or without a deadline (`checker.failovers`). None if no run recorded the number."""
+    """The runs' failovers, with or without a deadline. None if no run recorded the number.
+
+    See `checker.analysis.failovers`.
+    """
     lease: bool = False
     """Whether candidates competed for a lease."""
     scenarios: dict[str, Reach] = {}

@@ -1,4 +1,4 @@
-"""Findings that need confirming because their runs had shortened timeouts (`checker.shortened_timeouts`).
+"""Findings that need confirming because their runs had shortened timeouts (`checker.conclusions.shortened_timeouts`).
 
 If an unconfirmed violation is the only reason that a run is inconclusive, a campaign gives the run a special verdict,
 "unconfirmed". The run is listed, but does not change the campaign's verdict. A *confirmation* reruns its schedule with
@@ -27,8 +27,8 @@ from msgspec.structs import replace
 
 from onethrone.checker import catalog
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import format_duration
+from onethrone.checker.model.results import format_duration
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.journal import Job, Measure, RelativePath, RunsOfJob
 

@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 
 from onethrone.harness.campaign.journal import Job
+from onethrone.harness.reproduce.shrink_on_hosts import case_folder
 from onethrone.harness.results.shrink_file import ShrunkCase
-from onethrone.harness.series.child import exit_reason, json_output
-from onethrone.harness.series.shrink_on_hosts import case_folder
+from onethrone.harness.runs.series.child import exit_reason, json_output
 from onethrone.nemesis import schedule as schedules
 
 KINDS = ("replay", "shrink")

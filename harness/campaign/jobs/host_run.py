@@ -31,13 +31,13 @@ import signal
 from collections.abc import Sequence
 from pathlib import Path
 
-from onethrone.checker import catalog, failovers
-from onethrone.checker.fail_on import UNTESTED
+from onethrone.checker import catalog
+from onethrone.checker.analysis import failovers
+from onethrone.checker.conclusions.fail_on import UNTESTED
+from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE, NO_FAULT
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.insufficient_testing import NO_CHANGE, NO_FAULT
-from onethrone.checker.leases.store_failovers import NO_STORE_FAILOVER
-from onethrone.checker.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration
-from onethrone.checker.schema import OUT_OF_TIME, InvalidValue
+from onethrone.checker.model.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration
+from onethrone.checker.model.schema import OUT_OF_TIME, InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
@@ -47,13 +47,14 @@ from onethrone.harness.campaign.jobs.outcome import JobOutcome, failure_of
 from onethrone.harness.campaign.journal import Job, JobSpec, read_spec
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
-from onethrone.harness.process import exit_codes, signals
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.verdict_file import recheck
-from onethrone.harness.series import pool
-from onethrone.harness.series.child import exit_reason
-from onethrone.harness.series.process import Ending, ending_of
+from onethrone.harness.runs.series import pool
+from onethrone.harness.runs.series.child import exit_reason
+from onethrone.harness.runs.series.process import Ending, ending_of
+from onethrone.harness.util.process import exit_codes, signals
+from onethrone.plugins.leases.checker.store_failovers import NO_STORE_FAILOVER
 
 COMPACT_FILES = (
     "results.json",
@@ -223,10 +224,10 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
 
     The coverage is added only if `has_coverage` is True. No error here changes the verdict.
     """
-    from onethrone.harness.incidents.report.hooks import INCIDENTS
     from onethrone.harness.report.outputs.page import report_run, system_and_version
     from onethrone.harness.report.server_logs import baseline
     from onethrone.harness.report.violations import span_of
+    from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
     outcome.summary, outcome.words = verdict.summary, verdict.words
     with warn_on_error(f"{run}: cannot compute the run's coverage"):

@@ -9,11 +9,11 @@ from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.process import exit_codes
-from onethrone.harness.series.child import INTERRUPTED, ChildProcess, exit_reason
-from onethrone.harness.series.deadlines import RunDeadlines
-from onethrone.harness.series.process import RunProcess, ending_of
-from onethrone.harness.series.runner import DEADLINES
+from onethrone.harness.runs.series.child import INTERRUPTED, ChildProcess, exit_reason
+from onethrone.harness.runs.series.deadlines import RunDeadlines
+from onethrone.harness.runs.series.process import RunProcess, ending_of
+from onethrone.harness.runs.series.runner import DEADLINES
+from onethrone.harness.util.process import exit_codes
 
 CHECK_OUT = "check.out"
 """The file for the check process's standard output. It is separate because that process reads the run's output."""

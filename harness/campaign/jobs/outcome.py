@@ -18,15 +18,15 @@ from typing import Literal
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.dns_outages import name_cause
+from onethrone.checker.analysis.reported_errors import LoggedError
+from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE
+from onethrone.checker.conclusions.summary import LongestTimes
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.insufficient_testing import NO_CHANGE
-from onethrone.checker.plural import plural
-from onethrone.checker.reported_errors import LoggedError
-from onethrone.checker.results import DATA_FAULT
-from onethrone.checker.summary import LongestTimes
+from onethrone.checker.model.results import DATA_FAULT
+from onethrone.checker.text.plural import plural
+from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.vocabulary import ZAB, Vocabulary
+from onethrone.checker.violations.dns_outages import name_cause
 from onethrone.harness.campaign.jobs import warning_counts
 from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.coverage import Coverage
@@ -34,7 +34,7 @@ from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
 from onethrone.harness.campaign.planning.plan import VIOLATION, Target
-from onethrone.harness.filesystem import files
+from onethrone.harness.util.filesystem import files
 
 FILE = "outcome.json"
 
@@ -79,7 +79,7 @@ class Failure(msgspec.Struct, omit_defaults=True):
     folder: str = ""
     """The run's folder, relative to the campaign; empty if it was not saved."""
     impact: list[str] = []
-    """Sentences that describe the impact, worst first (`checker.impact`)."""
+    """Sentences that describe the impact, worst first (`checker.violations.impact`)."""
     codes: list[str] = []
     """The violation code for each sentence in `impact`."""
     words: Vocabulary = ZAB

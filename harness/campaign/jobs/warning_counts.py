@@ -11,9 +11,9 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.impact import name_cluster
-from onethrone.checker.ledger import LOST_WRITE
+from onethrone.checker.model.ledger import LOST_WRITE
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.violations.impact import name_cluster
 from onethrone.harness.campaign.journal import Amount, RunsOfJob
 
 

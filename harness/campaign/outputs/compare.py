@@ -15,7 +15,7 @@ The rules:
     or its p-value is below `ALPHA` divided by the number of failures. One bug violates guarantees in several ways, some
     of them rarely, so a campaign that happens to show one more of them says nothing about the code.
 5.  Times without a leader are compared for each fault type, with the rank test and the rules of
-    `harness.series.failover.baseline`.
+    `plugins.failover_times.baseline`.
 6.  The later campaign is worse if a failure or a time is worse. The comparison is inconclusive if the later campaign
     could not have shown that: its self-test missed the planted bug, or it skipped a system or a fault type that the
     earlier campaign tested.
@@ -31,9 +31,9 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.election_kinds import ElectionKind
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import Valid
+from onethrone.checker.model.election_kinds import ElectionKind
+from onethrone.checker.model.results import Valid
+from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.analysis.by_system import Rate, SystemResult, impact, in_sentence, label
@@ -46,7 +46,7 @@ from onethrone.harness.campaign.jobs.coverage import BINS_PER_DECADE, Coverage, 
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.harness.campaign.outputs.figures import describe_after
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
-from onethrone.harness.series.failover.baseline import ALPHA, Change, classify_change
+from onethrone.plugins.failover_times.baseline import ALPHA, Change, classify_change
 
 FailureStatus = Literal["new", "gone", "still seen", "not tested enough", "not run", "in both"]
 

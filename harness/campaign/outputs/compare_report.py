@@ -22,10 +22,10 @@ from onethrone.harness.campaign.outputs.compare import (
 from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN, describe_after
 from onethrone.harness.campaign.outputs.report import page_of
 from onethrone.harness.campaign.outputs.terminal import SHOWN_MAX
-from onethrone.harness.filesystem import files
 from onethrone.harness.report.formatting import duration
 from onethrone.harness.results.folder import resolve
-from onethrone.harness.terminal.printing import Row, colored, with_rows
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.terminal.printing import Row, colored, with_rows
 
 FILE = "compare.json"
 _CHANGES = {

@@ -9,7 +9,7 @@ import math
 from collections import Counter
 from typing import NamedTuple
 
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.results import CampaignResults

@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from onethrone.checker.scenarios import Reach
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis.overview import SystemOverview
 from onethrone.nemesis import pairs
 from onethrone.nemesis.pairs import Aim, FaultPair

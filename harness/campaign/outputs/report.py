@@ -23,12 +23,12 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP
 from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN, Coverage
 from onethrone.harness.campaign.outputs import figures, junit, summary_file
 from onethrone.harness.campaign.outputs.pair_grid import PairGrid, pair_grid
-from onethrone.harness.filesystem import files
 from onethrone.harness.report.formatting import duration, thousands, timestamp, visible
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
 from onethrone.harness.results.folder import resolve
-from onethrone.harness.series import symptoms
+from onethrone.harness.runs.series import symptoms
+from onethrone.harness.util.filesystem import files
 from onethrone.nemesis.faults import fault_type_noun
 
 CHARTED_MIN = 20

@@ -17,13 +17,13 @@ import shlex
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from onethrone.checker.plural import join_with_and
-from onethrone.checker.results import format_duration
+from onethrone.checker.model.results import format_duration
+from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.campaign.analysis import by_system, untested
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
-from onethrone.harness.formats import durations
 from onethrone.harness.results.folder import resolve
-from onethrone.harness.terminal.printing import Row, colored, with_rows
+from onethrone.harness.util.formats import durations
+from onethrone.harness.util.terminal.printing import Row, colored, with_rows
 
 if TYPE_CHECKING:  # the controller reads no runs
     from onethrone.harness.campaign.analysis.failure_details import FailureDetails, SmallestCase

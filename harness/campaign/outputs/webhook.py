@@ -24,7 +24,7 @@ from onethrone.harness.campaign.analysis.by_system import impact, targets_expect
 from onethrone.harness.campaign.planning.plan import END, FIRST_FAILURE, PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.harness.series.child import ChildProcess, exit_reason
+from onethrone.harness.runs.series.child import ChildProcess, exit_reason
 
 PAUSES_S = (1.0, 5.0)
 """Seconds to wait before the second try, and before the third."""

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from onethrone.checker.schema import LeaseTerms
-from onethrone.harness.series.shrink_on_hosts.suspects import bursts, condensed
+from onethrone.checker.model.schema import LeaseTerms
+from onethrone.harness.reproduce.shrink_on_hosts.suspects import bursts, condensed
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 

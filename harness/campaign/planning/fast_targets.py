@@ -28,10 +28,10 @@ from msgspec.structs import replace
 from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import NAME_MAX, SHARE_MAX, VIOLATION, CampaignPlan, Target
-from onethrone.harness.formats import durations, toml
 from onethrone.harness.plan import checks, speedup
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
+from onethrone.harness.util.formats import durations, toml
 
 FAST_TIMES = 4
 WORTHWHILE = 1.5

@@ -21,12 +21,12 @@ from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, local_ensembles
 from onethrone.harness.campaign.planning.rotation import targets_on
-from onethrone.harness.process import machine_load
-from onethrone.harness.series.child import last_line
-from onethrone.harness.series.process import RunProcess, ending_of
-from onethrone.harness.series.record import RunRecord
+from onethrone.harness.runs.series.child import last_line
+from onethrone.harness.runs.series.process import RunProcess, ending_of
+from onethrone.harness.runs.series.record import RunRecord
 from onethrone.harness.systems import registry
-from onethrone.harness.terminal.printing import printable
+from onethrone.harness.util.process import machine_load
+from onethrone.harness.util.terminal.printing import printable
 
 LINE_MAX = 200
 """Maximum number of characters of a log line that an error quotes."""

@@ -12,18 +12,18 @@ from statistics import fmean
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.election_kinds import AMONG_SERVERS, THROUGH_LEASE
-from onethrone.checker.plural import plural
-from onethrone.checker.summary import Untestable
+from onethrone.checker.conclusions.summary import Untestable
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE
+from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.campaign.planning.run_count import count_runs
 from onethrone.harness.campaign.planning.time_limits import RunLength
-from onethrone.harness.formats import durations
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import registry
+from onethrone.harness.util.formats import durations
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 
 

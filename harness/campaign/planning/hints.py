@@ -14,8 +14,9 @@ from pathlib import Path
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.plan import speedup
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.systems import explain, registry
+from onethrone.harness.systems import registry
 from onethrone.nemesis.formatting import join_names
+from onethrone.plugins.system_files import explain
 
 IMPORTANT_KEYS = (
     "[clients]",

@@ -29,8 +29,8 @@ from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
 from onethrone.harness.runs.scheduling.run_schedule import Capabilities, usual_fault_types
-from onethrone.harness.series.runner import JOURNAL, RUNS, Series
-from onethrone.harness.terminal.progress import Progress, current, working
+from onethrone.harness.runs.series.runner import JOURNAL, RUNS, Series
+from onethrone.harness.util.terminal.progress import Progress, current, working
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule
 

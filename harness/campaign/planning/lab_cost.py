@@ -1,8 +1,8 @@
 """Estimates how many cores a lab needs, for the plans that are made before any lab has run.
 
-A campaign measures the real cost (`harness.series.pool`). These estimates only decide the shares of its targets, and
-what `--dry-run` predicts. A lab has a constant cost for its controller and its hosts. On top of that, each fault costs
-CPU time on each server, mostly for restarts, and faults come faster the sooner the system detects a failure:
+A campaign measures the real cost (`harness.runs.series.pool`). These estimates only decide the shares of its targets,
+and what `--dry-run` predicts. A lab has a constant cost for its controller and its hosts. On top of that, each fault
+costs CPU time on each server, mostly for restarts, and faults come faster the sooner the system detects a failure:
 
     cores = CONTROLLER_CORES + hosts * HOST_CORES + servers * fault_cpu_s / (detect_s + FAULT_EXTRA_S)
 
@@ -21,8 +21,8 @@ from statistics import fmean
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.plan.schema import Plan, host_names, service_hosts, system_of
-from onethrone.harness.process import machine_load
-from onethrone.harness.series import pool
+from onethrone.harness.runs.series import pool
+from onethrone.harness.util.process import machine_load
 
 CONTROLLER_CORES, HOST_CORES = 0.1, 0.05
 FAULT_CPU_S, JVM_FAULT_CPU_S = 0.12, 0.45

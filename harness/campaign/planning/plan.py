@@ -32,31 +32,16 @@ from typing import Annotated, ClassVar, Final, Literal
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker import synonyms
-from onethrone.checker.schema import KnownLimit
+from onethrone.checker.model.schema import KnownLimit
+from onethrone.checker.text import synonyms
 from onethrone.harness import UsageError
-from onethrone.harness.campaign.planning.kubernetes import campaign_document
-from onethrone.harness.formats import durations, toml
-from onethrone.harness.formats.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import (
-    application_checks,
-    application_files,
-    checks,
-    custom,
-    generated_schedule,
-    run_length,
-    toml_document,
-    trust,
-    warning_policy,
-)
-from onethrone.harness.plan.application import ApplicationPlan
+from onethrone.harness.plan import checks, custom, generated_schedule, run_length, toml_document, trust, warning_policy
 from onethrone.harness.plan.file import independent_problems
 from onethrone.harness.plan.hosts import address_problems, host_spec, with_host_spec
-from onethrone.harness.plan.kubernetes import KubernetesPlan
 from onethrone.harness.plan.options import (
     DAY_S,
     WEEK_S,
@@ -86,10 +71,17 @@ from onethrone.harness.results.best_effort import warn
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import SystemSettings
+from onethrone.harness.util.formats import durations, toml
+from onethrone.harness.util.formats.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.nemesis import member_rounds
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types, fault_type_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.node import bugs
+from onethrone.plugins.applications.plan import checks as application_checks
+from onethrone.plugins.applications.plan import files as application_files
+from onethrone.plugins.applications.plan.schema import ApplicationPlan
+from onethrone.plugins.kubernetes.campaign import campaign_document
+from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
 
 PLAN = "campaign.toml"
 """The plan in a campaign's folder."""

@@ -6,7 +6,7 @@ import json
 import re
 from typing import Any
 
-from onethrone.harness.formats.toml import Document
+from onethrone.harness.util.formats.toml import Document
 
 _LISTED_MAX = 7
 """Maximum number of targets that get a line each."""

@@ -2,7 +2,7 @@
 
 Each ensemble works through its rotation (`rotation`). Its runs get their time limits as in a real campaign
 (`time_limits`), and take `OVERHEAD_S` longer than that. Existing hosts have one run at a time. Labs start whenever the
-pool (`harness.series.pool`) would find room for them, if they cost what `lab_cost` estimates. A self-test, if any,
+pool (`harness.runs.series.pool`) would find room for them, if they cost what `lab_cost` estimates. A self-test, if any,
 takes the first run. Nothing fails, so no time goes to shrinking.
 
 Example: two cores have room for two labs of 0.8 cores each. In ten minutes, that gives about 16 runs of 60 s.
@@ -21,10 +21,10 @@ from onethrone.harness.campaign.planning import lab_cost, rotation
 from onethrone.harness.campaign.planning.first_runs import labs_at_start, starting_at_once
 from onethrone.harness.campaign.planning.plan import CampaignPlan, local_ensembles, sizes_on
 from onethrone.harness.campaign.planning.time_limits import RunLength
-from onethrone.harness.process import machine_load
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
-from onethrone.harness.series import pool
+from onethrone.harness.runs.series import pool
 from onethrone.harness.systems import registry
+from onethrone.harness.util.process import machine_load
 
 RUNS_MAX = 20_000
 """After this many runs, the rest of a campaign is extrapolated."""

@@ -36,10 +36,10 @@ from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.first_runs import labs_at_start
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.campaign.planning.rotation import targets_on
-from onethrone.harness.formats import durations
 from onethrone.harness.plan.schema import system_of, time_limit_s
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
+from onethrone.harness.util.formats import durations
 from onethrone.nemesis.generator import MIN_DURATION_S
 
 GRACE_MIN_S, GRACE_SHARE = 60.0, 0.05

@@ -29,12 +29,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.hosts.provision import restrictions
 from onethrone.harness.hosts.provision.interface import MissingTool, refuse_missing
 from onethrone.harness.hosts.provision.linux import PATH
-from onethrone.harness.process.user_namespace import as_root
-from onethrone.harness.terminal.progress import working
+from onethrone.harness.util.filesystem import user_dirs
+from onethrone.harness.util.process.user_namespace import as_root
+from onethrone.harness.util.terminal.progress import working
 
 RELEASES = ("bookworm", "trixie")
 """The supported Debian releases, 12 and 13. The first is the default."""

@@ -38,8 +38,8 @@ from onethrone.harness.hosts.provision.interface import (
     parse_count,
 )
 from onethrone.harness.hosts.provision.linux import PATH
-from onethrone.harness.process.user_namespace import as_root
-from onethrone.harness.terminal.progress import working
+from onethrone.harness.util.process.user_namespace import as_root
+from onethrone.harness.util.terminal.progress import working
 
 NETWORK = "10.42.0"
 UP_DEADLINE_S = 40.0
@@ -337,7 +337,7 @@ PROVISIONER = LabProvisioner()
 
 def _program_cache() -> Path | None:
     """Creates and returns the program cache folder. Returns None if that fails, or if it is mounted noexec."""
-    from onethrone.harness.filesystem import user_dirs
+    from onethrone.harness.util.filesystem import user_dirs
 
     try:
         cache = user_dirs.programs().absolute()

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.hosts.provision.linux import PATH
-from onethrone.harness.process.user_namespace import as_root, missing_ids_remedy
+from onethrone.harness.util.process.user_namespace import as_root, missing_ids_remedy
 
 PROBE_DEADLINE_S = 30.0
 _CAP_SYS_ADMIN = 21

@@ -25,8 +25,8 @@ from dataclasses import dataclass, field
 from paramiko import HostKeys, PKey, Transport
 
 from onethrone.harness import HostError, Message
-from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, SshEndpoint
+from onethrone.harness.util.filesystem import files
 
 LOG = logging.getLogger(__name__)
 _MARKERS = ("", "@revoked", "@cert-authority")

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.ssh.config import expand_home
+from onethrone.harness.util.filesystem import files
 
 _DEPTH_MAX = 16
 """Maximum nesting of Includes, as in OpenSSH."""

@@ -30,10 +30,10 @@ from paramiko.agent import ALGORITHM_FLAG_MAP
 
 from onethrone import harness
 from onethrone.harness import HostError
-from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, SshEndpoint
 from onethrone.harness.hosts.ssh.connection import Deadline
 from onethrone.harness.hosts.ssh.host_keys import key_blob, kind_of
+from onethrone.harness.util.filesystem import files
 
 _CERTIFICATE = "-cert-v01@openssh.com"
 _KEY_BYTES_MAX = 1 << 20

@@ -50,10 +50,10 @@ from pathlib import Path
 from paramiko import Channel, ChannelException, SSHException
 
 from onethrone.harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
-from onethrone.harness.filesystem import files
 from onethrone.harness.hosts.ssh import SshTransport, connect, openssh
 from onethrone.harness.hosts.ssh.connection import Deadline, SilentAfterClose, SshConnection
 from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, enforce_deadline, send_some
+from onethrone.harness.util.filesystem import files
 
 _CONNECT = {"paramiko": connect.connect, "openssh": openssh.connect}
 

@@ -5,7 +5,7 @@
     lease_failovers     the finder for a run in which candidates compete for a lease
     table               the rows that the HTML page, Markdown and the terminal print
 
-The finder for imported logs is `harness.incidents.analysis`.
+The finder for imported logs is `plugins.incidents.analysis`.
 
 The finders are separate because their evidence differs: faults and state reports, faults and ACT lines, or only log
 messages. Each returns a subclass of `LeaderChange` that adds the evidence needed to describe the change. Code that

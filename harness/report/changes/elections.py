@@ -7,8 +7,8 @@
                        loss      the first server       n2 has won      a quorum follows n2
                                  gives up on n1
 
-An election starts and ends with the checker's time without a leader (`checker.run_stats`), so the phases add up to
-that time. `losses` finds the cause. All times are in nanoseconds since the run began.
+An election starts and ends with the checker's time without a leader (`checker.analysis.run_stats`), so the phases add
+up to that time. `losses` finds the cause. All times are in nanoseconds since the run began.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
 
-from onethrone.checker import run_stats
+from onethrone.checker.analysis import run_stats
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.table import Table
 from onethrone.checker.guarantees.stability import FAILOVER_UNDONE, UNPROVOKED_FAILOVER
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.changes.losses import LeadershipLoss, LossFinder
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.fault_index import FaultIndex
-from onethrone.harness.timeline.leaders import Leadership
-from onethrone.harness.timeline.timeline import Timeline
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.leaders import Leadership
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
 
 
 class Election(LeaderChange, kw_only=True):

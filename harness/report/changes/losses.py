@@ -24,13 +24,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
-from onethrone.checker.schema import EnsembleSettings, RunOp
+from onethrone.checker.model.schema import EnsembleSettings, RunOp
 from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
-from onethrone.harness.timeline.leaders import Leadership
-from onethrone.harness.timeline.membership import RecordedChange
-from onethrone.harness.timeline.timeline import InjectedFault, Timeline
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.leaders import Leadership
+from onethrone.harness.results.timeline.membership import RecordedChange
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
 
 SAME_TIME_NS = 10_000_000
 """A fault that is requested this soon after a loss may still have caused it."""

@@ -15,9 +15,9 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker import synonyms
 from onethrone.checker.history.op import Time
-from onethrone.checker.results import seconds
+from onethrone.checker.model.results import seconds
+from onethrone.checker.text import synonyms
 
 Cause = Literal[
     "start",  # nobody is known to have led before

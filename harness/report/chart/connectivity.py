@@ -27,7 +27,7 @@ from onethrone.checker.loading import load_readable
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.formatting import US
 from onethrone.harness.results.groups import of_group
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 
 CHANGES_MAX = 60_000
 """Maximum number of connectivity changes in the page. Later changes are left out."""

@@ -11,18 +11,18 @@ from typing import Any, get_args
 
 import msgspec
 
-from onethrone.checker.results import ViolationRecord
-from onethrone.checker.schema import Role
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.model.schema import Role
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.report.chart.health import health_data
 from onethrone.harness.report.chart.lanes import Lanes
-from onethrone.harness.report.chart.pods import pod_data, pod_notes
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.faults import fault_data
 from onethrone.harness.report.formatting import US, compact, truncate, visible
 from onethrone.harness.report.members import membership_data
 from onethrone.harness.report.violations import ViolationRow, violation_data
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.kubernetes.report.chart import pod_data, pod_notes
 
 NOTE_MAX = 300
 """Maximum length of a note on the page."""

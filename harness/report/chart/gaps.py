@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from onethrone.checker.gap_record import GapRecord
+from onethrone.checker.model.gap_record import GapRecord
 from onethrone.harness.report.formatting import US, visible
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from onethrone.harness.report.formatting import US, visible
-from onethrone.harness.timeline.timeline import HealthChange, Timeline
+from onethrone.harness.results.timeline.timeline import HealthChange, Timeline
 
 
 def health_data(timeline: Timeline, lane_of: Mapping[str, int]) -> dict[str, Any]:

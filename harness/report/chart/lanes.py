@@ -12,8 +12,8 @@ from typing import Any
 
 from onethrone.harness.report.columns import StringTable, column
 from onethrone.harness.report.formatting import US, compact
-from onethrone.harness.timeline.timeline import CandidateState, Timeline
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.timeline import CandidateState, Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
 
 TEXT_BYTES_MAX = 1_000_000
 """Maximum total size of the votes and reasons in the page."""

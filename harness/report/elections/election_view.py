@@ -17,14 +17,14 @@ from operator import attrgetter
 from statistics import median
 from typing import NamedTuple
 
-from onethrone.checker import run_stats
+from onethrone.checker.analysis import run_stats
 from onethrone.checker.facts.conditions import conditions
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
-from onethrone.checker.plural import plural
-from onethrone.checker.results import ViolationRecord
-from onethrone.checker.schema import RunOp
-from onethrone.checker.vocabulary import Vocabulary
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.text.plural import plural
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.report.changes.elections import Election, elections_of
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import (
@@ -46,8 +46,8 @@ from onethrone.harness.report.events.window import outage_record
 from onethrone.harness.report.formatting import duration, timestamp, visible
 from onethrone.harness.report.outages import OutageAnalyzer
 from onethrone.harness.report.server_logs.logs import ServerLogs
-from onethrone.harness.timeline.leaders import shared_epochs
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.leaders import shared_epochs
+from onethrone.harness.results.timeline.timeline import Timeline
 
 LONG_NS = 3_000_000_000
 """An outage is long if it lasts this long, or as long as the failover deadline if that is shorter."""

@@ -17,12 +17,12 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op, read
-from onethrone.checker.results import ViolationRecord, format_duration
+from onethrone.checker.model.results import ViolationRecord, format_duration
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.formatting import as_dict, visible
 from onethrone.harness.report.violations import noun_of
-from onethrone.harness.timeline.leaders import Leadership
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.leaders import Leadership
+from onethrone.harness.results.timeline.timeline import Timeline
 
 GROUPS_MAX = 200
 """Maximum number of groups whose leaders are shown."""

@@ -8,13 +8,13 @@ from heapq import merge
 
 from onethrone.checker.history import Op
 from onethrone.harness.report.changes.elections import elections_of
-from onethrone.harness.report.changes.lease_failovers import lease_changes
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.chart.connectivity import table_of
 from onethrone.harness.report.elections.groups import group_of
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.report.incident_hooks import IncidentHooks
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.leases.report.failovers import lease_changes
 
 
 def leader_changes(history: Iterable[Op], incidents: IncidentHooks) -> list[LeaderChange]:

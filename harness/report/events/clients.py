@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from onethrone.checker.facts.clients import BUILT_IN
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX, is_custom
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
 from onethrone.harness.report.formatting import compact, in_quotes, truncate
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.nemesis.formatting import join_names
 
 VALUE_MAX = 60

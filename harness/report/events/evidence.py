@@ -8,11 +8,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from onethrone.checker.history import FILE_NAMES, History, Op, ordered
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.server_logs.comparison import LogComparer
 from onethrone.harness.report.server_logs.logs import ServerLogs
-from onethrone.harness.timeline.timeline import Timeline
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
 
 NAMED_MAX = 20_000
 """Maximum number of ops with the same `f` that are kept. Faults and roles are in the timeline, which has no limit."""

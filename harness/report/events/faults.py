@@ -15,8 +15,8 @@ from onethrone.harness.report.events.interface import EventSource, RunEvent
 from onethrone.harness.report.fault_index import is_graceful
 from onethrone.harness.report.faults import describe_isolation, fault_name, fault_noun, sides, style
 from onethrone.harness.report.formatting import in_quotes, timestamp
-from onethrone.harness.timeline.timeline import InjectedFault, Timeline
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.nemesis.fault_types.interface import on_port
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.formatting import join_names

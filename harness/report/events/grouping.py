@@ -15,7 +15,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from itertools import pairwise
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness.report.events.interface import RunEvent
 from onethrone.harness.report.formatting import timestamp
 from onethrone.nemesis.formatting import join_names

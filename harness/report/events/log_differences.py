@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from onethrone.checker.plural import join_with_and, plural
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.window import ExplainedPeriod, window_of
 from onethrone.harness.report.formatting import in_quotes, timestamp
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 
 MARGIN_NS = 15_000_000_000
 """The logs are compared from at most this long before the harm, until at most this long after its faults."""

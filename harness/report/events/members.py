@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from onethrone.checker.history import Op
-from onethrone.checker.plural import join_with_and
+from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
 from onethrone.harness.report.formatting import as_dict, compact, timestamp
-from onethrone.harness.timeline.membership import describe_change
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.membership import describe_change
+from onethrone.harness.results.timeline.timeline import Timeline
 
 _OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "rejected", "info": "unconfirmed"}
 

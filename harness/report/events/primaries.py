@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent, event_of
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 
 
 def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:

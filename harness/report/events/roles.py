@@ -14,15 +14,15 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import Granted, Stopped, Stored
+from onethrone.checker.model.schema import Granted, Stopped, Stored
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.faults import prompt_exits
 from onethrone.harness.report.events.interface import EventSource, RunEvent, event_of
 from onethrone.harness.report.formatting import as_dict, in_quotes
+from onethrone.harness.results.timeline.leaders import Leadership
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition, transition_of, typed
 from onethrone.harness.systems.logs import log_layout
-from onethrone.harness.timeline.leaders import Leadership
-from onethrone.harness.timeline.timeline import Timeline
-from onethrone.harness.timeline.transitions import ServerTransition, transition_of, typed
 
 HANDSHAKE_NS = 500_000_000
 """The steps by which a server settles into one role are one event if they are at most this far apart."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import HealthOp, ServiceEvent
+from onethrone.checker.model.schema import HealthOp, ServiceEvent
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
 from onethrone.harness.report.events.roles import describe_exit
 from onethrone.harness.report.formatting import as_dict
-from onethrone.harness.timeline.timeline import Timeline
-from onethrone.harness.timeline.transitions import typed
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.transitions import typed
 
 
 def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:

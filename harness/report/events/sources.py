@@ -6,21 +6,14 @@ from weakref import WeakKeyDictionary
 
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import note_text
-from onethrone.harness.report.events import (
-    applications,
-    clients,
-    faults,
-    leases,
-    members,
-    pods,
-    primaries,
-    roles,
-    services,
-)
+from onethrone.harness.report.events import clients, faults, members, primaries, roles, services
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import RunEvent
 from onethrone.harness.report.formatting import compact, in_quotes, truncate
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.applications.report import events as applications
+from onethrone.plugins.kubernetes.report import events as pods
+from onethrone.plugins.leases.report import events as leases
 
 SOURCES = (
     faults.SOURCE,

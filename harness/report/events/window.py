@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import RunEvent
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 
 SUSPECTS_MAX = 2
 """If a finding singles out at most this many servers, its window includes the last recent fault on each."""

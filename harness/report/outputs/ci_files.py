@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from onethrone.checker.results import Valid
+from onethrone.checker.model.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.report.incident_hooks import IncidentHooks

@@ -19,9 +19,9 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 from onethrone.checker import catalog
-from onethrone.checker.impact import describe_causes, worst_first
-from onethrone.checker.results import Result, Valid, ViolationRecord
+from onethrone.checker.model.results import Result, Valid, ViolationRecord
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.violations.impact import describe_causes, worst_first
 from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.next_steps import make_briefing

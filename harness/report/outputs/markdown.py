@@ -16,12 +16,11 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.history import read
-from onethrone.checker.plural import plural
-from onethrone.checker.results import Result
-from onethrone.checker.summary import Untestable
+from onethrone.checker.model.results import Result
+from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.applications import ApplicationView, OutageRow
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
@@ -32,6 +31,7 @@ from onethrone.harness.report.violations import ImpactCard, NotedGroup
 from onethrone.harness.results import packed_run, version
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import rerun_command
+from onethrone.plugins.applications.report.section import ApplicationView, OutageRow
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""

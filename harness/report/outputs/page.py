@@ -15,10 +15,9 @@ from urllib.parse import quote
 from jinja2 import pass_context
 from jinja2.runtime import Context
 
-from onethrone.checker.election_kinds import AMONG_SERVERS
 from onethrone.checker.history import read
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.filesystem import files
 from onethrone.harness.report.build import build
 from onethrone.harness.report.columns import pack
 from onethrone.harness.report.formatting import duration, format_value, thousands, timestamp, visible
@@ -30,8 +29,9 @@ from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import STAMP, resolve
 from onethrone.harness.results.rerun import rerun_command as usual_command
-from onethrone.harness.terminal.progress import working
-from onethrone.harness.timeline.timeline import STARTING_OPS, Timeline
+from onethrone.harness.results.timeline.timeline import STARTING_OPS, Timeline
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.terminal.progress import working
 
 ENTRY = "main.js"
 """The module in static/ that imports all the others."""

@@ -16,7 +16,7 @@ import jinja2
 from jinja2.bccache import Bucket
 
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files, user_dirs
+from onethrone.harness.util.filesystem import files, user_dirs
 
 
 class TemplateCache(jinja2.BytecodeCache):

@@ -16,13 +16,13 @@ import msgspec
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.history import read
 from onethrone.checker.history.op import Time
-from onethrone.harness.filesystem import files
 from onethrone.harness.report.server_logs import failover_periods
 from onethrone.harness.report.server_logs.failover_periods import FailoverPeriod
 from onethrone.harness.report.server_logs.log_times import Span
 from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.report.server_logs.template_index import TemplateIndex
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.util.filesystem import files
 
 FILE_NAME = "log-baseline.json"
 TEMPLATES_MAX = 2_000

@@ -26,7 +26,6 @@ from statistics import median_high
 from typing import NamedTuple
 
 from onethrone.checker.facts.intervals import Intervals
-from onethrone.harness import masking
 from onethrone.harness.report.formatting import visible
 from onethrone.harness.report.server_logs import baseline, failover_periods
 from onethrone.harness.report.server_logs.baseline import LogBaseline, LoggedFailover, LoggedStep
@@ -34,7 +33,8 @@ from onethrone.harness.report.server_logs.failover_periods import SLACK_NS, Fail
 from onethrone.harness.report.server_logs.log_times import Span
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
 from onethrone.harness.report.server_logs.template_index import TemplateIndex, TemplateLines
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.util import masking
 
 UNUSUAL_MAX, MISSING_MAX = 4, 3
 UNUSUAL_RATIO = 10

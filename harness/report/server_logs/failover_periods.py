@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.harness.report.server_logs.log_times import Span
-from onethrone.harness.timeline.leaders import Leadership
-from onethrone.harness.timeline.lease_leaderships import LeaseLeadership
-from onethrone.harness.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.results.timeline.leaders import Leadership
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
+from onethrone.plugins.leases.timeline import LeaseLeadership
 
 SLACK_NS = 1_000_000_000
 """How far apart an event and the log line or report about it may be."""

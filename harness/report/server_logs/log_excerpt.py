@@ -15,12 +15,12 @@ from itertools import groupby
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.columns import column, deflated
 from onethrone.harness.report.formatting import US, visible
 from onethrone.harness.report.server_logs.log_file import ERROR, ServerLogFile
 from onethrone.harness.report.server_logs.logs import TEXT_LENGTH_MAX, ServerLogs, lines_of
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 
 LINES_MAX = 100_000
 """Maximum number of lines in the excerpt."""

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import IO
 
 from onethrone.checker.history.op import TIME_MAX
-from onethrone.harness.filesystem import files
 from onethrone.harness.systems.logs import log_layout
 from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.logs.log_layout import LEVELS
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, MINUTE_NS, SECOND_NS
+from onethrone.harness.util.filesystem import files
 
 LINE_BYTES_MAX = 4_000
 """Maximum number of bytes of a line that are parsed or shown."""

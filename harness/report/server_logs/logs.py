@@ -24,18 +24,18 @@ from typing import NamedTuple
 
 from onethrone.checker.history import Op
 from onethrone.harness.report.formatting import as_dict, thousands, visible
-from onethrone.harness.report.server_logs.candidate_log import readable_line
 from onethrone.harness.report.server_logs.log_file import ERROR, ServerLogFile
 from onethrone.harness.report.server_logs.log_matching import Matcher, ServerOp, server_op
 from onethrone.harness.report.server_logs.log_times import Evidence, LogClock, Span, Window, zone_offset
 from onethrone.harness.report.server_logs.own_lines import OwnLines
 from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems.logs import log_layout
-from onethrone.harness.systems.logs.log_formats import Level
 from onethrone.harness.systems.logs.log_layout import LEVELS
-from onethrone.harness.systems.toml_system.commands_on_host import LOG_MAX
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.plugins.incidents.log_formats import Level
+from onethrone.plugins.leases.report.candidate_log import readable_line
+from onethrone.plugins.system_files.commands_on_host import LOG_MAX
 
 TEXT_LENGTH_MAX = 1_000
 """Maximum number of characters of a line that are shown."""

@@ -9,14 +9,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from onethrone.checker.facts.intervals import Intervals
-from onethrone.harness import masking
 from onethrone.harness.report.server_logs.log_file import ServerLogFile
 from onethrone.harness.report.server_logs.log_times import Span
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs, decoded, lines_of
 from onethrone.harness.report.server_logs.templates import template
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems.logs import log_layout
-from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.util import masking
+from onethrone.plugins.system_files.commands_on_host import PREFIX
 
 SHAPES_MAX = 100_000
 """Maximum number of lines that are parsed, in all logs together. Lines that differ only in hex digits count once."""

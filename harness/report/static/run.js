@@ -31,7 +31,7 @@ export const run = {
   outages: [],
   primaries: [], // in imported logs, the leaders that have no lane
   unknown: [], // in imported logs, the periods that contain an outage whose exact times are unknown
-  words: null, // the system's own terms (checker/vocabulary.py)
+  words: null, // the system's own terms (checker/text/vocabulary.py)
   wording: null, // for the row of leaders, with or without a lease
   observed: [0, 0], // from the first server start until the final shutdown
   wholeExplanation: [], // the "What happened" lines: the number `n`, the time `t`, the host `h` or null, and `text`

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from onethrone.harness.runs.elections.interface import ElectionRules
-from onethrone.harness.runs.elections.lease import LeaseRules
 from onethrone.harness.runs.elections.servers import ServerRules
 from onethrone.harness.systems.interface import System
+from onethrone.plugins.leases.runs.rules import LeaseRules
 
 
 def rules_of(system: System) -> ElectionRules:

@@ -1,4 +1,4 @@
-"""The steps of a run that differ between an election among servers and a lease (`checker.election_kinds`).
+"""The steps of a run that differ between an election among servers and a lease (`checker.model.election_kinds`).
 
 Every run takes the same steps, and asks its `ElectionRules` wherever they differ:
 
@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import RunOp
-from onethrone.checker.watch import Watch
+from onethrone.checker.live.watch import Watch
+from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.plural import plural
-from onethrone.checker.schema import RunOp
-from onethrone.checker.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
+from onethrone.checker.live.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
+from onethrone.checker.model.schema import RunOp
+from onethrone.checker.text.plural import plural
 from onethrone.harness.plan import generated_schedule
 from onethrone.harness.plan.schema import (
     Plan,
@@ -25,7 +25,6 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import Profile, ServerSpec, System
 from onethrone.harness.systems.services import unwrapped
 from onethrone.nemesis import generator
@@ -35,11 +34,12 @@ from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.member_rounds import MembershipOptions
 from onethrone.nemesis.pairs import possible_pairs
-from onethrone.nemesis.pod_faults import DELETE_POD, PodTraits
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import AGAINST_CLIENTS, SUPPORTING, Context, Impossible
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.attach.system import AttachedSystem
+from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, PodTraits
 
 REPORT_LAG_S = 0.15
 """Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""

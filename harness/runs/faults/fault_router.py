@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from onethrone.checker import synonyms
+from onethrone.checker.text import synonyms
 from onethrone.harness.hosts import reboots
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import Injectors

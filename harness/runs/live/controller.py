@@ -25,7 +25,6 @@ from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.process import signals
 from onethrone.harness.runs import run
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.endpoints import Endpoints
@@ -35,7 +34,8 @@ from onethrone.harness.runs.options import plan_of, results_of
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
-from onethrone.harness.terminal.progress import LOG, Progress
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.progress import LOG, Progress
 from onethrone.harness.workloads.workers import Workload
 
 REQUESTS_END_S = 60.0

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 
 
 class ReportedViolations:

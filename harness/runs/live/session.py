@@ -23,13 +23,13 @@ from onethrone.harness.runs import run
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.live.status import ClusterStatus
-from onethrone.harness.runs.phases.applications import finish_applications, stop_traffic
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.finish import stop_clients
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.formatting import join_names
+from onethrone.plugins.applications.runs.activity import finish_applications, stop_traffic
 
 CHECKPOINTS = "checkpoints"
 

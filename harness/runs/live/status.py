@@ -1,8 +1,8 @@
 """The current state of a live cluster, according to its servers' last reports. No verdict depends on it.
 
-`harness.timeline.leaders` decides who leads, so an isolated leader counts until it steps down or has a successor. In a
-lease run, the leader is the candidate that most recently began to work as leader. A paused leader is of no use to a
-test, so there is no leader until it resumes or has a successor.
+`harness.results.timeline.leaders` decides who leads, so an isolated leader counts until it steps down or has a
+successor. In a lease run, the leader is the candidate that most recently began to work as leader. A paused leader is of
+no use to a test, so there is no leader until it resumes or has a successor.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from collections.abc import Collection, Sequence
 
 from onethrone.harness import UsageError
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.timeline.leaders import Leaders
-from onethrone.harness.timeline.transitions import ServerTransition
+from onethrone.harness.results.timeline.leaders import Leaders
+from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.nemesis.formatting import join_names
 
 ROLES = {"FOLLOWING": "follower", "OBSERVING": "observer", "LOOKING": "looking", "LEADING": "elected"}

@@ -7,7 +7,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from onethrone.checker.schema import EarlyStop, RunOp
+from onethrone.checker.model.schema import EarlyStop, RunOp
 from onethrone.harness import HarnessError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import RunFolder
@@ -20,10 +20,10 @@ from onethrone.harness.runs.error_text import summarize_errors
 from onethrone.harness.runs.member_changes import MemberChanges
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import System
-from onethrone.harness.terminal.progress import Progress
-from onethrone.harness.workloads.traffic import ApplicationTraffic
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.scheduler import UndoFailure
+from onethrone.plugins.applications.runs.traffic import ApplicationTraffic
 
 
 @dataclass

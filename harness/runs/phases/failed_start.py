@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NoReturn
 
-from onethrone.checker.plural import plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness import HarnessError, Message, Text, joined
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.phases.context import RunContext

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Sequence
 
-from onethrone.harness.filesystem import files
 from onethrone.harness.plan.schema import is_default_pod_run, time_limit_s
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
@@ -16,6 +15,7 @@ from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.servers.releases import Releases, check_same_guarantees
+from onethrone.harness.util.filesystem import files
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule

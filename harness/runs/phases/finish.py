@@ -8,14 +8,14 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import recovery
-from onethrone.checker.watch import PAST_DEADLINE
+from onethrone.checker.analysis import recovery
+from onethrone.checker.live.watch import PAST_DEADLINE
 from onethrone.harness.runs.error_text import describe_error, summarize_errors
-from onethrone.harness.runs.phases.applications import finish_applications, stop_traffic
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.network_check import find_network_problems
 from onethrone.harness.systems.logs.log_parsing import by_hosts
 from onethrone.harness.workloads.workers import Workload
+from onethrone.plugins.applications.runs.activity import finish_applications, stop_traffic
 
 STEP_MIN_S = 5.0
 """Seconds that each step of the shutdown gets, even if earlier steps have used up the plan's `collect_s`."""

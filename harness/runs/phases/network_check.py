@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from onethrone.harness.hosts import reachability
 from onethrone.harness.runs.cluster import ConnectedHosts
-from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.interface import System
+from onethrone.plugins.attach.system import AttachedSystem
 
 
 def find_network_problems(cluster: ConnectedHosts, system: System) -> dict[str, str]:

@@ -10,7 +10,6 @@ from onethrone.harness.runs.cpu_use import recording_cpu_use
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.faults.loads import Loads
-from onethrone.harness.runs.phases.applications import start_applications
 from onethrone.harness.runs.phases.clients import create_built_in_workload, create_custom_workload
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.faults import LiveHandler, inject_live_faults, inject_schedule
@@ -19,6 +18,7 @@ from onethrone.harness.runs.phases.start import schedule_data_copies, start_clus
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.servers.releases import Releases
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.applications.runs.activity import start_applications
 
 
 def run_phases(

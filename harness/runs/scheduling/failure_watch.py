@@ -15,9 +15,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from onethrone.checker.certain_failures import certain_failures
 from onethrone.checker.history import read
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.live.certain_failures import certain_failures
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.results.recorder import Recorder
 
 LOG = logging.getLogger("onethrone.nemesis")

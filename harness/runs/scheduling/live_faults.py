@@ -18,7 +18,7 @@ from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, r
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.services import WithServices
-from onethrone.nemesis import SEED_MAX, generator, lease_scenarios, scenarios, target_lists
+from onethrone.nemesis import SEED_MAX, generator, scenarios, target_lists
 from onethrone.nemesis.fault_types.backends import CLIENTS
 from onethrone.nemesis.fault_types.interface import ENDLESS_S
 from onethrone.nemesis.fault_types.members import MembershipFaultType
@@ -37,6 +37,7 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, SPARE, TARGETS, ClusterView
+from onethrone.plugins.leases.nemesis import lease_scenarios
 
 UNANNOUNCED = "this fault type must be set up before the servers start"
 SYMBOLIC_TARGETS = tuple(word for word in TARGETS if word != REPORTER)

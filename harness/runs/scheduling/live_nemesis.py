@@ -34,15 +34,15 @@ from typing import Any, NamedTuple, Self
 from msgspec.structs import replace
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.filesystem import files
-from onethrone.harness.process import signals
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import target_lists
 from onethrone.nemesis.fault_types.backends import RELEASES
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec

@@ -5,8 +5,9 @@ the scheduler's decisions. Requests are sent from a thread pool of fixed size. A
 thread until the request times out.
 
 When the schedule waits for a condition (`nemesis.schedule_cursor`), the driver polls the `RunWatch`. It also consults
-the watch before every other step. While a run with shortened timeouts is late (`checker.shortened_timeouts`), the
-active faults stay as they are, and the rest of the fault phase is shortened.
+the watch before every other step. While a run with shortened timeouts is late
+(`checker.conclusions.shortened_timeouts`), the active faults stay as they are, and the rest of the fault phase is
+shortened.
 
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), which delays the rest of the
 schedule. Each wait takes at most `rejoin_s`, and all waits together take at most that plus the length of the schedule.
@@ -37,22 +38,21 @@ import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
 from onethrone.checker import catalog
-from onethrone.checker.election_kinds import AMONG_SERVERS, ElectionKind
-from onethrone.checker.facts import kubelet
+from onethrone.checker.conclusions.insufficient_testing import describe_early_stop
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
-from onethrone.checker.insufficient_testing import describe_early_stop
-from onethrone.checker.schema import OUT_OF_TIME, EarlyStop
-from onethrone.checker.watch import DEADLINE_PASSED
+from onethrone.checker.live.watch import DEADLINE_PASSED
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop
 from onethrone.harness import describe_unexpected
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import STEP_DEADLINE_S
-from onethrone.harness.process import signals
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.rejoins import Rejoins
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import (
     FAULT_TYPES,
     FaultSpec,
@@ -84,6 +84,7 @@ from onethrone.nemesis.scheduler import (
     UndoFailure,
 )
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.kubernetes.checker import kubelet
 
 LOG = logging.getLogger("onethrone.nemesis")
 

@@ -16,10 +16,10 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
-from onethrone.checker.plural import plural
-from onethrone.checker.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
-from onethrone.checker.summary import Untestable
-from onethrone.checker.watch import CONVERGED
+from onethrone.checker.conclusions.summary import Untestable
+from onethrone.checker.live.watch import CONVERGED
+from onethrone.checker.model.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
+from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import can_lose_power, is_lab

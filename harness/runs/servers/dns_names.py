@@ -11,11 +11,11 @@ from collections.abc import Mapping
 
 from onethrone.harness import UsageError
 from onethrone.harness.runs.cluster import ConnectedHosts
-from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Node, ServerSpec
 from onethrone.nemesis.fault_types.interface import Request
 from onethrone.nemesis.injector.network.dns_control import NAME
 from onethrone.nemesis.injector.network.resolver import name_of
+from onethrone.plugins.images.containers import Container
 
 
 def has_resolvers(cluster: ConnectedHosts) -> bool:

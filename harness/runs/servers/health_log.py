@@ -21,10 +21,10 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.schema import HealthOp
-from onethrone.harness import masking
+from onethrone.checker.model.schema import HealthOp
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.systems.logs.log_parsing import printable
+from onethrone.harness.util import masking
 
 OUTPUT_CHARS_MAX = 300
 """How much of the end of a check's output is kept. A host sends twice as much, which may begin inside a secret."""

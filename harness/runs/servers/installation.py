@@ -8,15 +8,15 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any
 
-from onethrone.checker.schema import Members
+from onethrone.checker.model.schema import Members
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.servers import releases
 from onethrone.harness.runs.servers.releases import InstalledRelease
-from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import WithServices, health_check
 from onethrone.nemesis.fault_types.backends import SECCOMP, SNAPSHOTS, VDSO
+from onethrone.plugins.images import container_on_host
 
 ELF_MAGIC = b"\x7fELF"
 """The first bytes of a Linux executable."""

@@ -28,8 +28,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
+from onethrone.checker.model.schema import LABEL_MAX, InvalidValue, RunOp, Stopped
 from onethrone.checker.parsing import MissingEpoch, parse_value
-from onethrone.checker.schema import LABEL_MAX, InvalidValue, RunOp, Stopped
 from onethrone.harness import HostError, UsageError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import STALLED, Injector, Line

@@ -15,14 +15,14 @@ import logging
 import re
 import shlex
 
-from onethrone.harness import masking
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.results.best_effort import warn
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.logs.log_parsing import printable
-from onethrone.harness.systems.toml_system.commands_on_host import OWN_ERRORS
+from onethrone.harness.util import masking
 from onethrone.nemesis.injector.network import resolver
+from onethrone.plugins.system_files.commands_on_host import OWN_ERRORS
 
 LOG = logging.getLogger(__name__)
 

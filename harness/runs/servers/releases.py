@@ -20,7 +20,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan.application_hosts import with_applications
 from onethrone.harness.plan.schema import Plan, settings_of
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.cluster import ConnectedHosts
@@ -28,9 +27,10 @@ from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems import mixed, notation
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.services import WithServices
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import RELEASES
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
+from onethrone.plugins.applications.plan.hosts import with_applications
 
 
 @dataclass(frozen=True)

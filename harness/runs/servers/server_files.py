@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from onethrone.harness import HarnessError, describe_unexpected, masking
+from onethrone.harness import HarnessError, describe_unexpected
 from onethrone.harness.hosts import data_folder
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE
@@ -15,11 +15,12 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.servers.installation import Installation
 from onethrone.harness.runs.servers.intake import Intake
-from onethrone.harness.systems import container_on_host
 from onethrone.harness.systems.interface import Inspection
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
-from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.util import masking
+from onethrone.plugins.images import container_on_host
+from onethrone.plugins.system_files.commands_on_host import PREFIX
 
 SAMPLED_BYTES = 64 << 10
 """How much of a log's end is searched for a sample line."""

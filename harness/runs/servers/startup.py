@@ -35,17 +35,17 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.plural import plural
-from onethrone.checker.schema import RestartLoop, RunOp, ServiceEnd, Stopped
+from onethrone.checker.model.schema import RestartLoop, RunOp, ServiceEnd, Stopped
+from onethrone.checker.text.plural import plural
 from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.plan.options import START_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import HeldReport, Recorder
 from onethrone.harness.runs.servers.boot_timeout import BootTimeout, more_time_advice
-from onethrone.harness.systems.containers import Condition
 from onethrone.harness.systems.interface import ServerSpec
 from onethrone.harness.systems.logs.log_parsing import exit_reason, last_errors, printable, without_numbers
 from onethrone.harness.systems.services import describe_service, uses
+from onethrone.plugins.images.containers import Condition
 
 AWAITED: dict[Condition, str] = {
     "service_started": "has started",

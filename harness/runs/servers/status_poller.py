@@ -22,8 +22,8 @@ from typing import Any
 
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.timeline.transitions import ServerTransition
 from onethrone.harness.workloads.connections import disconnect
 from onethrone.harness.workloads.interface import Connect, SocketLike
 

@@ -15,9 +15,9 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from onethrone.harness.systems.logs.log_formats import Record, Timestamp
 from onethrone.harness.systems.logs.log_layout import json_fields, json_record, parse_layout, text_field, time_field
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, SECOND_NS, combined, read_time, time_of_value
+from onethrone.plugins.incidents.log_formats import Record, Timestamp
 
 DEPTH_MAX = 12
 """Maximum number of envelopes around one line."""

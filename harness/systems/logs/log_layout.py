@@ -28,8 +28,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.logs.log_formats import Level, Record, Timestamp
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, SECOND_NS, read_time, time_of_value
+from onethrone.plugins.incidents.log_formats import Level, Record, Timestamp
 
 LEVELS: tuple[Level, ...] = ("error", "warn", "info", "debug")
 """From the most severe to the least."""

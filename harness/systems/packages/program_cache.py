@@ -34,9 +34,9 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.filesystem import files, user_dirs
-from onethrone.harness.process.user_namespace import as_root
-from onethrone.harness.terminal import progress
+from onethrone.harness.util.filesystem import files, user_dirs
+from onethrone.harness.util.process.user_namespace import as_root
+from onethrone.harness.util.terminal import progress
 
 CACHE_BYTES_MAX = 5 << 30
 DEADLINE_S = 900

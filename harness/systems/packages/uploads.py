@@ -13,9 +13,9 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness.filesystem import provenance
 from onethrone.harness.systems.packages.program_cache import Contents, UnavailableProgram, digest, version_key
-from onethrone.harness.terminal import progress
+from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.terminal import progress
 
 BYTES_MAX = 4 << 30
 FILES_MAX = 100_000

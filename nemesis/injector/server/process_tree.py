@@ -46,7 +46,7 @@ except ImportError:
 Identities = Sequence[linux.Identity]
 
 HELPER_MARK = 0x6F6E6574
-"""The same as in `harness.systems.toml_system.commands_on_host`, which cannot import it."""
+"""The same as in `plugins.system_files.commands_on_host`, which cannot import it."""
 _MARKED_LIMIT = re.compile(rb"file locks +%d " % HELPER_MARK)
 PR_SET_CHILD_SUBREAPER = 36
 ROUNDS_MAX = 20

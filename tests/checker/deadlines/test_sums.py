@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.checker.deadlines import interface
-from onethrone.checker.gap_record import GapRecord, GapTerm
 from onethrone.checker.history import HistoryError
+from onethrone.checker.model.gap_record import GapRecord, GapTerm
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.check import render
 from onethrone.harness.report.chart.gaps import gap_data

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.watch import DEADLINE_PASSED, ConvergenceWatch
+from onethrone.checker.live.watch import DEADLINE_PASSED, ConvergenceWatch
 from onethrone.harness.report.explanation import explanation_of
 from tests.checker.gray_histories import DEADLINES, outage
 from tests.checker.history_builder import HistoryBuilder, partition

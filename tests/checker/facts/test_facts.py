@@ -14,8 +14,8 @@ from onethrone.checker.facts.intervals import Intervals, sweep
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.loading import load
-from onethrone.checker.quorums import Quorum
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.model.quorums import Quorum
+from onethrone.checker.model.schema import InvalidValue
 from tests.checker.history_builder import SETTINGS, partition
 
 ISOLATE_N1 = partition("n1", "n2 n3")

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker import custom
+from onethrone.checker.guarantees import custom
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.forgetful import (
     Forgetful,

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.schema import KnownLimit
+from onethrone.checker.model.schema import KnownLimit
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.systems.conformance import limit_problems
 from tests.checker.history_builder import partition

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.facts import clients
-from onethrone.checker.watch import ConvergenceWatch
+from onethrone.checker.live.watch import ConvergenceWatch
 from tests.checker.history_builder import HistoryBuilder, partition
 
 

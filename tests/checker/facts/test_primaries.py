@@ -9,10 +9,10 @@ import pytest
 
 from onethrone.checker.facts import lost_leaders
 from onethrone.checker.history import read
+from onethrone.checker.live.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
 from onethrone.checker.loading import load
-from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
 from onethrone.harness.report.changes.elections import elections_of
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import DEADLINES, LOCK, PrimaryHistoryBuilder
 

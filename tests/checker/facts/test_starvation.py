@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.checker.schema import Recovered
+from onethrone.checker.model.schema import Recovered
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.comparison import verdict_labels
 from tests.checker.history_builder import CONVERGENCE_S, STEPPING_DOWN_S, HistoryBuilder, good, partition

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.results import Result
+from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict
 from tests.checker.comparison import compare_file
 from tests.checker.history_builder import HistoryBuilder, partition

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.results import Result
+from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.explanation import explanation_of
 from tests.checker.history_builder import HistoryBuilder, good, partition

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.results import Result
+from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.history_builder import HistoryBuilder, good
 

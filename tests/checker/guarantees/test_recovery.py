@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.live.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.watch import CONVERGED, DEADLINE_PASSED, ConvergenceWatch
 from onethrone.harness.report.explanation import explanation_of
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder

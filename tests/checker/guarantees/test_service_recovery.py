@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.watch import CONVERGED, ConvergenceWatch
+from onethrone.checker.live.watch import CONVERGED, ConvergenceWatch
 from tests.checker.history_builder import HistoryBuilder
 from tests.checker.service_histories import RECOVERED_S, ended, exits, fails, passes, with_api
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.levels import WarningPolicy
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.levels import WarningPolicy
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import check
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder

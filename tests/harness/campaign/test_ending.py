@@ -17,7 +17,7 @@ from onethrone.harness.campaign.analysis.totals import TIME_UP
 from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.cli.campaign import _ending_in_time
-from onethrone.harness.process import signals
+from onethrone.harness.util.process import signals
 from tests.checker.history_builder import HistoryBuilder, good, partition
 from tests.checker.shared_histories import isolated_leader
 from tests.support.campaign_folders import PLAN_OF_ONE, fake_campaign, finish_run, first_run

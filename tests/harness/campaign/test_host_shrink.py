@@ -23,8 +23,8 @@ from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
-from onethrone.harness.series import lab_grant
-from onethrone.harness.series.child import ChildProcess
+from onethrone.harness.runs.series import lab_grant
+from onethrone.harness.runs.series.child import ChildProcess
 
 PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": [{"system": "etcd"}, {"system": "zookeeper"}]})
 SHRUNK = ShrunkOnHosts("epochs", "etcd", 3, 1, 17, ["kill"], "runs/x/1", 2, 1, 3, 3, 9, 200.0, whole=True)

@@ -28,9 +28,9 @@ from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection, Target
 from onethrone.harness.campaign.planning.time_limits import SessionClock
-from onethrone.harness.process import signals
-from onethrone.harness.series.child import ChildProcess
-from onethrone.harness.terminal.printing import printable
+from onethrone.harness.runs.series.child import ChildProcess
+from onethrone.harness.util.process import signals
+from onethrone.harness.util.terminal.printing import printable
 from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import fake_campaign, make_job
 from tests.support.campaigns import until

@@ -17,8 +17,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.checker import catalog
+from onethrone.checker.conclusions.summary import LongestTimes
 from onethrone.checker.history import encode
-from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign import retention
 from onethrone.harness.campaign.analysis.results import read as read_results

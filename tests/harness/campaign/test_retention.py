@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.checker.reported_errors import LoggedError
-from onethrone.checker.summary import LongestTimes
+from onethrone.checker.analysis.reported_errors import LoggedError
+from onethrone.checker.conclusions.summary import LongestTimes
 from onethrone.harness.campaign.analysis import results, run_tables
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.jobs.coverage import Coverage, SlowElection

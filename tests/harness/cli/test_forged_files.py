@@ -11,9 +11,9 @@ import pytest
 
 from onethrone.harness.campaign.outputs import report
 from onethrone.harness.cli.commands import main
-from onethrone.harness.serve import pages
-from onethrone.harness.serve.catalog import Catalog, Query
-from onethrone.harness.serve.tree import Tree
+from onethrone.plugins.serve import pages
+from onethrone.plugins.serve.catalog import Catalog, Query
+from onethrone.plugins.serve.tree import Tree
 from tests.fuzz.box import STARTED, Corpus
 from tests.fuzz.prepared import prepared
 from tests.fuzz.saved import MEASURED

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import Op, encode, read
-from onethrone.harness.filesystem import files
 from onethrone.harness.simulator.run import simulate
+from onethrone.harness.util.filesystem import files
 from tests.checker.history_builder import good
 from tests.journeys.command import CommandResult, onethrone
 from tests.support.simulations import killed_leader
@@ -73,7 +73,7 @@ def hostile(kind: str, path: Path) -> Path:
         ("shrink", "{it}"),
         ("hosts", "check", "-F", "{it}"),
         ("system", "check", "{it}"),
-        ("system", "check", "harness/systems/catalog/redis-sentinel/system.toml", "--log", "{it}"),
+        ("system", "check", "plugins/catalog/redis-sentinel/system.toml", "--log", "{it}"),
     ],
 )
 def test_a_path_that_is_no_file_is_refused_with_one_sentence(

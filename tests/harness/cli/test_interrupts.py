@@ -85,7 +85,7 @@ def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: P
     hold = """if True:
         import sys
         import onethrone.harness.simulator.bug_search as bug_search
-        from onethrone.harness.process import signals
+        from onethrone.harness.util.process import signals
         completed = signals.completed
         def hold(futures):  # the only worker is at a bug that it does not find
             print("waiting", file=sys.stderr, flush=True)

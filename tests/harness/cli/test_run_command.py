@@ -20,7 +20,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_o
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run as runs
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.checker.history_builder import good

@@ -21,8 +21,8 @@ from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs.cluster import ConnectedHosts, open_cluster
 from onethrone.harness.systems.interface import ServerPort
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
+from onethrone.harness.util.terminal.progress import Progress
 from tests.support import sudoers
 from tests.support.paths import ROOT
 from tests.support.processes import ONETHRONE

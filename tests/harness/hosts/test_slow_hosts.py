@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import describe_unexpected
-from onethrone.harness.formats.pyz import build
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import QUICK_S, SLOWNESS_MAX, Remote
 from onethrone.harness.runs.cluster import connected
+from onethrone.harness.util.formats.pyz import build
 from onethrone.nemesis.injector.actions import STEP_DOWN_S
 from tests.support.deadlines import stopped
 from tests.support.injectors import DIRECTORY, wait_for

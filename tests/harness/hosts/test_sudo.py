@@ -17,7 +17,7 @@ from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from tests.support import sudoers
 from tests.support.lab_runs import onethrone
 from tests.support.programs import write_toy

@@ -9,13 +9,13 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from onethrone.checker.failovers import why_no_deadline
-from onethrone.checker.schema import RunOp
+from onethrone.checker.analysis.failovers import why_no_deadline
+from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import ensemble_of, system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
-from onethrone.harness.systems.lease import stores
+from onethrone.plugins.leases.systems import stores
 from tests.checker.lease_builder import LeaseHistoryBuilder
 
 WITHOUT_DEADLINE = """

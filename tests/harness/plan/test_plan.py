@@ -11,14 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.harness import UsageError
-from onethrone.harness.formats import toml
-from onethrone.harness.formats.toml import Problem, line_of
 from onethrone.harness.plan import checks
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan
-from onethrone.harness.systems.zookeeper.release import ReleaseSettings
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
+from onethrone.harness.util.formats import toml
+from onethrone.harness.util.formats.toml import Problem, line_of
+from onethrone.plugins.zookeeper.release import ReleaseSettings
 
 TOY = "tests.toys.claimant:Claimant"
 

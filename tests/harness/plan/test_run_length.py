@@ -11,12 +11,12 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import run_length
-from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import AttachedSystem, ConfiguredServers
-from onethrone.harness.systems.zookeeper.release import SERVER_NAMES, ReleaseSettings
+from onethrone.plugins.attach.plan import AttachPlan
+from onethrone.plugins.attach.system import AttachedSystem, ConfiguredServers
+from onethrone.plugins.zookeeper.release import SERVER_NAMES, ReleaseSettings
 from tests.harness.plan.planning import planned
 from tests.support.outputs import command
 

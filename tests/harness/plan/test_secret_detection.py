@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from onethrone.harness.plan import secret_detection
-from onethrone.harness.systems.toml_system import sources
+from onethrone.plugins.system_files import sources
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 PEM, DER = (

@@ -9,7 +9,6 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks, speedup
-from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.options import DeadlinesPlan, Options
 from onethrone.harness.plan.schema import ensemble_of, settings_of, system_of
@@ -20,6 +19,7 @@ from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import registry
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.attach.plan import AttachPlan
 from tests.harness.plan.planning import planned, run_op
 from tests.support.paths import ROOT
 

@@ -9,9 +9,9 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import thresholds
-from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import low_thresholds, system_of
+from onethrone.plugins.attach.plan import AttachPlan
 from tests.harness.plan.planning import planned, run_op
 
 THING = """

@@ -23,23 +23,23 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.cli.commands import main
-from onethrone.harness.formats.toml import hints_of
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.reproduce.shrink import test_template
+from onethrone.harness.reproduce.shrink.case_file import SavedCase
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import packed_run as packed
-from onethrone.harness.series.bisect.bisection import BisectedRelease, Bisection
-from onethrone.harness.series.bisect.versions import Installer
-from onethrone.harness.series.failover.metrics import Failover
-from onethrone.harness.series.runner import Series
-from onethrone.harness.shrink import test_template
-from onethrone.harness.shrink.case_file import SavedCase
+from onethrone.harness.runs.series.runner import Series
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.formats.toml import hints_of
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, When
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.bisect.bisection import BisectedRelease, Bisection
+from onethrone.plugins.bisect.versions import Installer
+from onethrone.plugins.failover_times.metrics import Failover
 from tests.support.campaign_folders import fake_campaign
 from tests.support.paths import HISTORIES
 
@@ -57,7 +57,7 @@ NAMES = ("n1", "n2", "n3")
 MINE = "--yes-i-own-these-hosts"
 TOUCH = "touch marker"
 PYTHON = "open('marker', 'w').close()\n"
-PLUG_IN = f"{PYTHON}from onethrone.harness.systems.etcd.system import Etcd as X\n"
+PLUG_IN = f"{PYTHON}from onethrone.plugins.etcd.system import Etcd as X\n"
 DESCRIBED = f"user = 'root'\nstart = '{TOUCH}'\n[patterns]\nleads = 'leads (?P<epoch>\\d+)'\n"
 
 Command = Callable[..., tuple[object, str]]
@@ -152,7 +152,7 @@ def test_a_setting_cannot_hide_a_compose_file_from_a_dry_run(
     (folder / "false.toml").write_text(f"ports = [7000]\n{DESCRIBED}")
     (folder / "true.toml").write_text('compose = "compose.yaml"')
     (folder / "compose.yaml").write_text("services: {a: {image: x, env_file: /etc/passwd}}")
-    monkeypatch.setattr("onethrone.harness.systems.compose.config.load", lambda *_: pytest.fail("Compose has read it"))
+    monkeypatch.setattr("onethrone.plugins.compose.config.load", lambda *_: pytest.fail("Compose has read it"))
     code, output = onethrone("run", "--schedule", folder, "--dry-run")
     assert (code, "--trust" in output) == (0, True), output
 
@@ -402,10 +402,10 @@ CHILDREN = """
 import os, sys
 sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
 from pathlib import Path
-from onethrone.harness.series.child import ChildProcess
+from onethrone.harness.runs.series.child import ChildProcess
 from onethrone.harness.hosts.power_command import watchdog
 from onethrone.harness.simulator.worker import make_processes
-from onethrone.harness.systems.packages import pypi
+from onethrone.plugins.pypi import pypi
 from onethrone.harness.systems import registry
 
 child = ChildProcess(["command", "--help"], Path("."), 1.0)

@@ -18,7 +18,7 @@ from onethrone.harness.replay.messages import exchange
 from onethrone.harness.replay.run import replay_run
 from onethrone.harness.replay.server import ClockMap
 from onethrone.harness.replay.stepper import Position
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.harness.workloads.interface import ClientError
 from tests.support.ensembles import Servers
 from tests.support.input_journals import command, lines, rewrite

@@ -6,7 +6,7 @@ from typing import Any
 
 from playwright.sync_api import Page
 
-from onethrone.checker.results import Result, ViolationRecord
+from onethrone.checker.model.results import Result, ViolationRecord
 from onethrone.checker.verdict import Verdict
 from tests.support.report_histories import ReportHistoryBuilder
 from tests.support.verdicts import verdict_with

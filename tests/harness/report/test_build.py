@@ -16,8 +16,8 @@ from onethrone.checker.facts.conditions import certain_majority
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.history import read
 from onethrone.checker.loading import load
-from onethrone.checker.results import Result, ViolationRecord
-from onethrone.checker.schema import EnsembleSettings, RunOp
+from onethrone.checker.model.results import Result, ViolationRecord
+from onethrone.checker.model.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.replay.messages import Exchange, RefusedDial
 from onethrone.harness.report.build import build

@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import expect
 
 from onethrone.checker.history import Op
-from onethrone.checker.results import format_duration
+from onethrone.checker.model.results import format_duration
 from onethrone.checker.verdict import check
 from onethrone.harness.report import clients
 from onethrone.harness.report.build import build

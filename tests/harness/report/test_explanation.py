@@ -18,7 +18,7 @@ from onethrone.harness.report.explanation import Explanation, explain_violation,
 from onethrone.harness.report.faults import describe_isolation
 from onethrone.harness.report.formatting import in_quotes
 from onethrone.harness.report.outputs.markdown import run_markdown
-from onethrone.harness.timeline.timeline import InjectedFault
+from onethrone.harness.results.timeline.timeline import InjectedFault
 from tests.checker.history_builder import HistoryBuilder, good, partition
 from tests.support.paths import RECORDED, TESTS
 from tests.support.simulations import simulate

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from onethrone.checker.levels import WarningPolicy
+from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
 from onethrone.harness.report.conclusion import conclusion

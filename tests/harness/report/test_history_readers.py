@@ -13,8 +13,8 @@ from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.cli.report import report
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import explanation_of
-from onethrone.harness.series.failover.rounds import rounds_of
-from onethrone.harness.watch.status import RunStatus
+from onethrone.harness.runs.live_view.status import RunStatus
+from onethrone.plugins.failover_times.rounds import rounds_of
 from tests.checker.many_groups import HOSTS
 from tests.checker.random_histories import random_history
 from tests.support.group_histories import led, together

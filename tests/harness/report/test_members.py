@@ -10,9 +10,9 @@ from playwright.sync_api import expect
 
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
-from onethrone.harness.timeline.timeline import Timeline
-from onethrone.harness.watch.screen import frame
-from onethrone.harness.watch.watcher import HistoryWatcher
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.runs.live_view.screen import frame
+from onethrone.harness.runs.live_view.watcher import HistoryWatcher
 from tests.checker.history_builder import partition
 from tests.harness.report.membership_histories import Changing, disrupted, leader_replaced
 from tests.harness.report.pages import drawn_labels, lane_point

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import pytest
 
-from onethrone.checker.custom import Violation
+from onethrone.checker.guarantees.custom import Violation
 from onethrone.checker.history import Op, read
 from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.checker.verdict import check
@@ -20,9 +20,9 @@ from onethrone.harness.cli.commands import onethrone
 from onethrone.harness.report.next_steps import KnownFinding, known_finding, make_briefing, next_steps
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import resolve
-from onethrone.harness.series.bisect.versions import select_releases
-from onethrone.harness.systems.findings import FINDINGS
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.bisect.versions import select_releases
+from onethrone.plugins.known_bugs.findings import FINDINGS
 from tests.checker.history_builder import good
 from tests.support.paths import HISTORIES, RECORDED, ROOT
 

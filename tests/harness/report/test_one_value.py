@@ -13,7 +13,7 @@ import pytest
 from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
-from onethrone.checker.results import format_duration
+from onethrone.checker.model.results import format_duration
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
 from onethrone.harness.report.conclusion import conclusion

@@ -12,13 +12,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.checker.history import Op
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.build import _summary, build
 from onethrone.harness.report.columns import StringTable
 from onethrone.harness.report.events.sources import describe_op
 from onethrone.harness.report.formatting import duration, format_field, timestamp, visible
 from onethrone.harness.report.outputs.page import render
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.support.report_histories import MS, S
 from tests.support.verdicts import verdict_with

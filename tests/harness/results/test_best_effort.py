@@ -12,7 +12,7 @@ from onethrone.harness.cli.commands import main
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.run import RunOutcome
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from tests.support.paths import HISTORIES
 from tests.support.simulations import RECIPE
 
@@ -43,7 +43,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         ("shrink RUN --runs 3 --jobs 1", REPORT, KeyError("x"), 0, "cannot write the report"),
         (
             "shrink RUN --runs 3 --jobs 1",
-            "onethrone.harness.shrink.run.explanation_of",
+            "onethrone.harness.reproduce.shrink.run.explanation_of",
             KeyError("x"),
             0,
             "cannot write the explanation",

@@ -10,7 +10,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 
 
 @pytest.mark.parametrize(

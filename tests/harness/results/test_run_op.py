@@ -8,14 +8,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Node, Profile, Timing
 from onethrone.harness.systems.onethrone_system import Onethrone
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
-from onethrone.harness.systems.zookeeper.system import ZooKeeper
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
+from onethrone.plugins.zookeeper.system import ZooKeeper
 
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
 

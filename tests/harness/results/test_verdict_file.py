@@ -7,7 +7,7 @@ from pathlib import Path
 
 from onethrone.checker.verdict import check
 from onethrone.harness.results import verdict_file
-from onethrone.harness.serve.catalog import _results_fields
+from onethrone.plugins.serve.catalog import _results_fields
 from tests.support.paths import TESTS
 
 

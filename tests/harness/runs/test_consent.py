@@ -14,7 +14,7 @@ from onethrone.harness.cli.commands import main
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.cluster import open_cluster
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 
 THEIRS = HostsPlan(names=("n1", "n2", "n3"))

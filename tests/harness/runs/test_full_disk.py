@@ -14,7 +14,7 @@ from onethrone.harness import HarnessError
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.checking import write_verdict
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from tests.checker.history_builder import good
 from tests.support.lab_runs import on_host, onethrone, onethrone_processes
 from tests.support.paths import SCHEDULES

@@ -12,14 +12,14 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.leftovers import clean
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.run import RunOutcome, execute
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.attach.plan import AttachPlan
 from tests.support.injectors import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

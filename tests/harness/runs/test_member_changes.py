@@ -14,8 +14,8 @@ import pytest
 
 import onethrone
 from onethrone.checker.history import read
-from onethrone.checker.membership import ROLE_AFTER, Membership
-from onethrone.checker.schema import Members
+from onethrone.checker.model.membership import ROLE_AFTER, Membership
+from onethrone.checker.model.schema import Members
 from onethrone.harness import UsageError
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -27,7 +27,7 @@ from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import Timing
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import FaultSpec, Request
 from onethrone.nemesis.schedule import Schedule

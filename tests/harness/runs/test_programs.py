@@ -20,7 +20,7 @@ from onethrone.harness.runs import programs
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.packages.program_cache import UnavailableProgram
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, on_host, onethrone, uncertain_reasons
 from tests.support.programs import CORRECT, TOY, USURPER, write_toy
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from onethrone.checker import catalog
-from onethrone.checker.election_kinds import AMONG_SERVERS
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.runs import checking

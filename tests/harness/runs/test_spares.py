@@ -11,7 +11,7 @@ import pytest
 
 import onethrone
 from onethrone.checker.history import read
-from onethrone.checker.schema import Reconfigure
+from onethrone.checker.model.schema import Reconfigure
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.plan import written_schedule
@@ -25,7 +25,7 @@ from onethrone.harness.runs.faults.moves import Moves
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems.interface import Command, ServerSpec
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule

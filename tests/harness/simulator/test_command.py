@@ -22,7 +22,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs.options import source_plan
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
-from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import ROOT
@@ -175,7 +175,7 @@ def test_an_interrupted_campaign_prints_what_it_has_counted_and_leaves_no_proces
     argv = ["simulate", "--seeds", "0:100000", *short_run(tmp_path), "--jobs", "2", "--results", str(tmp_path)]
     program = """if True:
         from onethrone.harness.cli import main
-        from onethrone.harness.terminal import progress
+        from onethrone.harness.util.terminal import progress
         progress.LINE_EVERY_S = 0.1  # the test waits for a line of progress
         main()
     """
@@ -388,7 +388,7 @@ LAB = HostsPlan(simulated=3)
     [
         ('system = "nats"', "nats"),
         ('[hosts.systems]\nn2 = "zookeeper"', "onethrone-zookeeper"),
-        (f'system = "{ROOT / "harness/systems/catalog/redis-sentinel/system.toml"}"', "system.toml"),
+        (f'system = "{ROOT / "plugins/catalog/redis-sentinel/system.toml"}"', "system.toml"),
     ],
 )
 @pytest.mark.parametrize("name", ["", "schedule.json"])

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.harness.shrink import shrink
+from onethrone.harness.reproduce.shrink import shrink
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recipe import RunRecipe
 from onethrone.harness.simulator.run import simulate

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from onethrone.harness.replay.run import replay_run
-from onethrone.harness.shrink import case_file
+from onethrone.harness.reproduce.shrink import case_file
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.page_cache import WRITEBACK_S, PageCache
 from onethrone.node import bugs

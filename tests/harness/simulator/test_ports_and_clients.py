@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.shrink import case_file, passes
+from onethrone.harness.reproduce.shrink import case_file, passes
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.nemesis.faults import FaultSpec
 from tests.support.paths import TESTS

@@ -10,8 +10,8 @@ from collections import Counter
 
 import pytest
 
-from onethrone.checker.levels import WarningPolicy
-from onethrone.checker.results import Valid
+from onethrone.checker.model.levels import WarningPolicy
+from onethrone.checker.model.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.cli import options
 from onethrone.harness.simulator import sweep

@@ -9,7 +9,7 @@ import pytest
 from onethrone.checker.history import Op
 from onethrone.harness import UsageError
 from onethrone.harness.replay.run import replay_run
-from onethrone.harness.shrink import shrink
+from onethrone.harness.reproduce.shrink import shrink
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun

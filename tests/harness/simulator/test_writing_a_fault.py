@@ -16,11 +16,11 @@ from onethrone.checker.history import Op
 from onethrone.harness import UsageError
 from onethrone.harness.report.events.faults import fault_clause
 from onethrone.harness.report.faults import style
-from onethrone.harness.shrink import passes
-from onethrone.harness.shrink.search import Case, Search
+from onethrone.harness.reproduce.shrink import passes
+from onethrone.harness.reproduce.shrink.search import Case, Search
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters, simulated_fault_types
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.timeline.timeline import Timeline
 from onethrone.nemesis.faults import (
     FAULT_TYPES,
     DeclarationError,

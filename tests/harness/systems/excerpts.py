@@ -8,7 +8,7 @@ from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.reports import StateReport, UnreadableLine
 
-LOGS = Path(__file__).with_name("catalog_logs")
+LOGS = Path(__file__).parents[2] / "plugins" / "catalog" / "catalog_logs"
 """Excerpts of the log of n2 in real runs, with its polls.  In each it follows, wins, is isolated, and follows again."""
 HOSTS = ("n1", "n2", "n3")
 

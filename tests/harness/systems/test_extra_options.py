@@ -11,12 +11,12 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
-from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.systems import mixed, registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, System
+from onethrone.plugins.attach.plan import AttachPlan
 
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in (1, 2, 3)})
 

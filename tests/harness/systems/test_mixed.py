@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.results import ViolationRecord
-from onethrone.checker.summary import name_systems
+from onethrone.checker.conclusions.summary import name_systems
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import main
@@ -31,8 +31,8 @@ from onethrone.harness.systems.interface import (
     Timing,
 )
 from onethrone.harness.systems.onethrone_system import Onethrone
-from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings
-from onethrone.harness.systems.zookeeper.system import ZooKeeper
+from onethrone.harness.systems.zookeeper_protocol.settings import PROTOCOL, ZooKeeperSettings
+from onethrone.plugins.zookeeper.system import ZooKeeper
 from tests.support.paths import HISTORIES
 
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in (1, 2, 3)})

@@ -9,14 +9,14 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaigns
-from onethrone.harness.cli import failover
 from onethrone.harness.cli.commands import main
 from onethrone.harness.plan import checks, system_option
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.nats import release
 from onethrone.harness.systems.notation import SystemSpec
+from onethrone.plugins.failover_times import command as failover
+from onethrone.plugins.nats import release
 
 LAB = Plan(hosts=HostsPlan(make="lab:3"))
 

@@ -9,14 +9,15 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems import registry, running_releases
-from onethrone.harness.systems.compose import document, knowledge, recognition
-from onethrone.harness.systems.compose.document import Recognized
-from onethrone.harness.systems.compose.recognition import ServiceLog
-from onethrone.harness.systems.compose.system import format_of, formats
-from onethrone.harness.systems.toml_system import in_force
-from onethrone.harness.systems.toml_system.in_force import InForceAnswer
-from onethrone.harness.systems.toml_system.tables import AssumedTable, SystemFile
+from onethrone.harness.systems import registry
+from onethrone.plugins.attach import running_releases
+from onethrone.plugins.compose import document, knowledge, recognition
+from onethrone.plugins.compose.document import Recognized
+from onethrone.plugins.compose.recognition import ServiceLog
+from onethrone.plugins.compose.system import format_of, formats
+from onethrone.plugins.system_files import in_force
+from onethrone.plugins.system_files.in_force import InForceAnswer
+from onethrone.plugins.system_files.tables import AssumedTable, SystemFile
 from tests.support import reference
 from tests.support.lab_runs import onethrone
 from tests.support.outputs import command

@@ -14,18 +14,20 @@ import pytest
 from click.testing import CliRunner
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli.system import system as system_command
-from onethrone.harness.filesystem import user_dirs
 from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.plan import trust
-from onethrone.harness.process import signals
 from onethrone.harness.runs.programs import _search_paths
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned
-from onethrone.harness.systems.packages import conda, program_cache, pypi
+from onethrone.harness.systems.packages import program_cache
 from onethrone.harness.systems.packages.program_cache import Contents, Platform, ProgramTree, UnavailableProgram, cached
 from onethrone.harness.systems.programs import fetched, releases_of
-from onethrone.harness.systems.toml_system import programs, schema
+from onethrone.harness.util.filesystem import user_dirs
+from onethrone.harness.util.process import signals
+from onethrone.plugins.conda import conda
+from onethrone.plugins.pypi import pypi
+from onethrone.plugins.system_files import programs, schema
+from onethrone.plugins.system_files.command import system as system_command
 from tests.support.programs import PLACEHOLDER, TOY, add_conda_package, add_wheel, write_toy
 
 HOST = Platform("x86_64", "3.9.2", "2.31")

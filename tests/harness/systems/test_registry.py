@@ -14,7 +14,7 @@ from onethrone.harness.systems import conformance, registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone_system import Onethrone, OnethroneEvents
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, ProcessStopped, StateReport, UnreadableLine
-from onethrone.harness.systems.zookeeper.system import ZooKeeper
+from onethrone.plugins.zookeeper.system import ZooKeeper
 from tests.support.paths import ROOT
 from tests.toys.claimant import Claimant
 

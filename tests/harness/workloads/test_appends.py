@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from onethrone.harness.workloads.appends import ACKNOWLEDGED_MAX, LENGTH_MAX, Appends, append_by_cas
-from onethrone.harness.workloads.etcd import EtcdRegisters
 from onethrone.harness.workloads.interface import ClientError, OperationFailed, OutcomeUnknown
+from onethrone.plugins.etcd.client import EtcdRegisters
 
 
 def answering(answer: Any) -> Any:

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from onethrone.checker import forwarding
+from onethrone.checker.deadlines import forwarding
 from onethrone.checker.history import OpType
-from onethrone.checker.schema import CLIENT_TIMEOUT_S
+from onethrone.checker.model.schema import CLIENT_TIMEOUT_S
 from onethrone.harness.workloads.driver_restarts import backoff_limit_s
 from onethrone.harness.workloads.operations import Caller, ClientOperations
 from onethrone.harness.workloads.workers import ClientWorker, Steps, Workload, WorkloadOptions

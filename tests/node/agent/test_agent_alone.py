@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.formats.pyz import build
+from onethrone.harness.util.formats.pyz import build
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.nemesis.injector import linux

@@ -13,9 +13,9 @@ from typing import Any
 
 def simulate_plan(folder: Path, results: Path, request: object) -> Any:
     from onethrone.harness.plan.file import read
-    from onethrone.harness.process import exit_codes
     from onethrone.harness.simulator.parameters import SimulationParameters
     from onethrone.harness.simulator.recipe import RunRecipe
+    from onethrone.harness.util.process import exit_codes
     from onethrone.nemesis.faults import FaultSpec
     from onethrone.nemesis.schedule import Schedule
 
@@ -37,7 +37,7 @@ def simulate_plan(folder: Path, results: Path, request: object) -> Any:
 
 
 if "run" in sys.orig_argv:
-    from onethrone.harness.series import process
+    from onethrone.harness.runs.series import process
 
     process._execute = simulate_plan
 elif "campaign" in sys.orig_argv or "check" in sys.orig_argv:

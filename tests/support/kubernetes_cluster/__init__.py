@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from onethrone.harness.process.user_namespace import as_root
+from onethrone.harness.util.process.user_namespace import as_root
 from tests.support.images import Image
 from tests.support.injectors import wait_for
 from tests.support.kubernetes_cluster import files

@@ -11,8 +11,8 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from onethrone.harness.systems.packages import conda
 from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.plugins.conda import conda
 from tests.support.images import Image, busybox
 
 CONTEXT = "onethrone-test"

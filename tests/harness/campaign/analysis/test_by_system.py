@@ -13,9 +13,9 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from onethrone.checker.summary import LongestTimes
+from onethrone.checker.conclusions.summary import LongestTimes
+from onethrone.checker.text.vocabulary import RAFT
 from onethrone.checker.verdict import check
-from onethrone.checker.vocabulary import RAFT
 from onethrone.harness.campaign.analysis.failure_details import kept
 from onethrone.harness.campaign.analysis.results import read as read_results
 from onethrone.harness.campaign.analysis.totals import Totals, read_totals

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.scenarios import Reach
+from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.coverage import Coverage

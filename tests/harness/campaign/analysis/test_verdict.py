@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from onethrone.checker.reported_errors import LoggedError
+from onethrone.checker.analysis.reported_errors import LoggedError
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.controller import Controller

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.summary import LongestTimes
+from onethrone.checker.conclusions.summary import LongestTimes
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount

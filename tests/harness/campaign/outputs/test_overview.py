@@ -12,7 +12,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from onethrone.checker.scenarios import Reach
+from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.outcome import JobOutcome

@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.harness.campaign.planning import fast_targets, lab_cost, rotation
 from onethrone.harness.campaign.planning import plan as plans
-from onethrone.harness.process import machine_load
+from onethrone.harness.util.process import machine_load
 from tests.support.outputs import command
 from tests.support.paths import ROOT
 

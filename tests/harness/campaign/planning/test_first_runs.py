@@ -16,11 +16,11 @@ from onethrone.harness.campaign.planning.plan import PLAN, from_document
 from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.process import machine_load
 from onethrone.harness.results.folder import create
 from onethrone.harness.runs.run import RunOutcome
-from onethrone.harness.series.process import RunProcess
-from onethrone.harness.series.runner import DEADLINES
+from onethrone.harness.runs.series.process import RunProcess
+from onethrone.harness.runs.series.runner import DEADLINES
+from onethrone.harness.util.process import machine_load
 from tests.checker.shared_histories import isolated_leader, led
 from tests.support.series import run_in_this_process
 

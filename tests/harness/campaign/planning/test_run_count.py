@@ -7,7 +7,7 @@ import pytest
 from onethrone.harness.campaign.planning import lab_cost, run_count
 from onethrone.harness.campaign.planning.plan import CampaignPlan, from_document
 from onethrone.harness.campaign.planning.run_count import count_runs
-from onethrone.harness.process import machine_load
+from onethrone.harness.util.process import machine_load
 from tests.support.model_machine import Model, System
 
 

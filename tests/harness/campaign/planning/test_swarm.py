@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.checker.scenarios import Reach
+from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.jobs.outcome import JobOutcome

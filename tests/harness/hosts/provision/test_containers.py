@@ -109,7 +109,7 @@ def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Pa
 WITHOUT_ROOT = """
 import subprocess, sys, tempfile
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.process.user_namespace import as_root
+from onethrone.harness.util.process.user_namespace import as_root
 image = tempfile.mkdtemp(dir="/var/tmp")
 subprocess.run(as_root("tar", "-C", image, "-xf", "image.tar"), check=True, timeout=120)
 try:

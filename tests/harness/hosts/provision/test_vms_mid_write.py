@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from onethrone.harness import HostError
-from onethrone.harness.formats.pyz import build
 from onethrone.harness.hosts.power_command.client import POWER_OFF, POWER_ON, PowerController
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.reboots import DEADLINE_S, boot_id
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.util.formats.pyz import build
 from onethrone.harness.workloads.interface import ClientError, RegisterClient
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from tests.support.lab_runs import until

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from onethrone.checker.group_results import GroupVerdict
+from onethrone.checker.conclusions.group_results import GroupVerdict
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.report import report
 from onethrone.harness.report.build import build

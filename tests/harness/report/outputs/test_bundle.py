@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.harness.report.outputs.bundle import BundleError, bundle
 from onethrone.harness.report.outputs.page import ENTRY, scripts
-from onethrone.harness.serve.app import STATIC
+from onethrone.plugins.serve.app import STATIC
 
 WORDS = "export const clock = (us) => `${us} µs`;\n"
 AXIS = "import { clock } from './words.js';\nexport const label = () => clock(3);\n"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.harness.report.pages import drawn_labels, lane_point, view

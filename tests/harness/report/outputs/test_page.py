@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
-from onethrone.checker.results import Reason, Result, ViolationRecord
+from onethrone.checker.model.results import Reason, Result, ViolationRecord
 from onethrone.checker.verdict import Verdict
 from tests.checker.history_builder import HistoryBuilder
 from tests.harness.report.pages import PASSED, failed_verdict, lane_point, view

@@ -10,14 +10,14 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.harness import masking
 from onethrone.harness.campaign.jobs.host_run import compact
 from onethrone.harness.report.server_logs import baseline, logs, template_index
 from onethrone.harness.report.server_logs.comparison import LogComparer, LogComparison
 from onethrone.harness.report.server_logs.log_times import Span
 from onethrone.harness.report.server_logs.templates import template
 from onethrone.harness.results import log_index
-from onethrone.harness.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.util import masking
 from tests.support.report_histories import MS, ReportHistoryBuilder, S
 from tests.support.server_logs import log_line
 

@@ -16,12 +16,12 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.server_logs import log_excerpt, log_file, logs
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
 from onethrone.harness.results import log_index
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems.logs.log_parsing import unix_ns
-from onethrone.harness.timeline.timeline import Timeline
 from tests.journeys.record import unpack
 from tests.support.report_histories import MS, ReportHistoryBuilder, S, a_minute
 from tests.support.server_logs import START, log_line, write_logs

@@ -18,10 +18,10 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.faults.rejoin_checks import RejoinChecks
 from onethrone.harness.runs.scheduling.run_schedule import usable_capabilities
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import AttachedSystem, ConfiguredServers, RunningServer
 from onethrone.harness.systems.interface import Ensemble, Node, Profile, Timing
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FAULT_TYPES, Request
+from onethrone.plugins.attach.system import AttachedSystem, ConfiguredServers, RunningServer
 from tests.support.injectors import wait_for
 
 DEADLINE_S = 240

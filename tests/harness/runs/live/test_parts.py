@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import onethrone
-from onethrone.checker.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.errors import HarnessError, HostError, UnusableHosts, UsageError, WaitTimeout
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -21,7 +21,7 @@ from onethrone.harness.runs.live import proxy
 from onethrone.harness.runs.live.channel import decode_error, encode_error
 from onethrone.harness.runs.live.reported import ReportedViolations
 from onethrone.harness.runs.live.status import ClusterStatus
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 
 HOSTS = ("n1", "n2", "n3")
 

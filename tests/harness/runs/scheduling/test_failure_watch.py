@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.checker.watch import ConvergenceWatch
+from onethrone.checker.live.watch import ConvergenceWatch
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, Request, When
 from onethrone.nemesis.schedule import Schedule, parse
 from tests.checker.shared_histories import led

@@ -22,7 +22,7 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import BACKENDS, FaultSpec, Request
 

@@ -21,7 +21,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.phases.faults import _show_time_left
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, Request, When
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule

@@ -10,7 +10,7 @@ import pytest
 from onethrone.checker.history import Writer, read
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.series.deadlines import PhaseTimer, RunDeadlines
+from onethrone.harness.runs.series.deadlines import PhaseTimer, RunDeadlines
 from tests.support.lab_runs import assert_passed_unless_starved, onethrone
 
 SYSTEM = r"""

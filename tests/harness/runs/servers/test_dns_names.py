@@ -14,9 +14,9 @@ from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import dns_names
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.containers import Container
 from onethrone.harness.systems.interface import Ensemble, Node, System
-from onethrone.harness.systems.lease import stores
+from onethrone.plugins.images.containers import Container
+from onethrone.plugins.leases.systems import stores
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
 
 HOSTS = ("n1", "n2", "n3")

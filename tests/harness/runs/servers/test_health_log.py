@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.harness import masking
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.servers.health_log import DETAILED_MAX, OUTPUT_CHARS_MAX, HealthLog
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util import masking
+from onethrone.harness.util.terminal.progress import Progress
 
 
 def recorded(folder: Path, codes: Iterable[int], output: str = "") -> list[dict[str, Any]]:

@@ -19,7 +19,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import Op, ordered, read
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.hosts.host_clock import HostWallClock
 from onethrone.harness.hosts.injector_client import Injector
@@ -36,7 +36,7 @@ from onethrone.harness.runs.servers.intake import EVENTS
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, ServerReport, StateReport
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import When
 from onethrone.nemesis.injector.daemon import timestamps
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream

@@ -15,7 +15,7 @@ import pytest
 
 from onethrone import api
 from onethrone.checker.history import read
-from onethrone.checker.schema import RunOp
+from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -24,8 +24,8 @@ from onethrone.harness.results.run_op import run_value
 from onethrone.harness.runs.servers.boot_timeout import BootTimeout
 from onethrone.harness.runs.servers.startup import SetupFailed, StartOrder
 from onethrone.harness.systems import services
-from onethrone.harness.systems.containers import Container, HealthCheck, Volume
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugins.images.containers import Container, HealthCheck, Volume
 from onethrone.systems import Ensemble, Node, ServerSpec, Startup
 from tests.support.lab_runs import latest_run, onethrone
 from tests.toys.claimant import Claimant, ClaimantSettings

@@ -18,7 +18,7 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.servers.status_poller import StatusPoller
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.harness.terminal.progress import Progress
+from onethrone.harness.util.terminal.progress import Progress
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 60

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.nemesis.injector.server.process_tree import HELPER_MARK
+from onethrone.plugins.system_files import commands_on_host
 from tests.support.injectors import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 pytestmark = pytest.mark.lab

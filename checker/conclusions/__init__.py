@@ -1,0 +1,1 @@
+"""Turns the results of all guarantees into a verdict's parts: whether enough was tested, and the summary."""

@@ -1,0 +1,167 @@
+"""Finds the reasons why a run tested too little to pass, even without a violation (docs/checking.md, "The verdict")."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from onethrone.checker import catalog
+from onethrone.checker.analysis import run_stats
+from onethrone.checker.facts import clients, cpu, members, services, uncertainties
+from onethrone.checker.facts.faults import RecordedFault
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table
+from onethrone.checker.guarantees import no_crash
+from onethrone.checker.history.custom import is_custom
+from onethrone.checker.model.results import Reason, Result, format_duration, seconds
+from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop
+from onethrone.plugins.kubernetes.checker import marked_leaders, pod_restarts, voter_counts
+from onethrone.plugins.leases.checker.candidates import lease_of
+from onethrone.plugins.leases.checker.leaderships import NEVER_MOVED, has_moved
+from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
+from onethrone.plugins.leases.checker.store_failovers import NO_STORE_FAILOVER, store_failovers
+
+NOTHING_CHECKED = Reason("nothing-checked", "no guarantee is enforced")
+FAULTS_UNKNOWN = Reason(
+    "faults-unknown", "imported logs can never pass, because they do not show which faults were active"
+)
+MEMBERSHIP_FAULT_TYPES = ("add-member", "remove-member", "replace-member")
+"""The fault types that request a membership change. A request refused at once leaves no `reconfigure` op."""
+NO_CHANGE = Reason("no-change", "membership changes were requested, but none took effect")
+NO_LEADER_EVER = Reason("no-leader-ever", "no leader was ever elected")
+NO_FAULT = Reason("no-fault", "no fault was confirmed to have taken effect")
+
+
+def effective_faults(table: Table) -> list[RecordedFault]:
+    """Returns the faults that were verified, except those that had no effect on any packet, sync or lookup."""
+    return [fault for fault in table.faults if fault.started and not fault.had_no_effect]
+
+
+def describe_early_stop(stop: EarlyStop) -> str:
+    """Says when and why a run skipped its remaining faults, in a phrase without a subject.
+
+    >>> describe_early_stop(EarlyStop(15 * 10**9, "crash"))
+    'stopped injecting faults after 15.0 s, because a server crashed'
+    """
+    kind = catalog.violation_types().get(stop.code)
+    why = kind.title if kind else "it had found a failure"
+    if stop.code == OUT_OF_TIME:
+        why = "its campaign was about to end"
+    return f"stopped injecting faults after {format_duration(seconds(stop.time))}, because {why}"
+
+
+def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
+    """Yields the reasons why the run as a whole is inconclusive, given the results of the built-in guarantees."""
+    if not table.run.faults_known:
+        yield FAULTS_UNKNOWN
+    if table.end is None:
+        yield Reason(
+            "cut-off",
+            "the history is truncated (it has no end op), so the guarantees were checked only up to that point",
+        )
+    elif not table.end.complete:
+        yield Reason("ended-early", "the run ended early" + (f": {table.end.reason}" if table.end.reason else ""))
+    elif table.end.stopped_early and not any(result.violations for result in results.values()):
+        yield _early_stop_reason(table.end.stopped_early)
+    yield from (uncertainty.reason for uncertainty in uncertainties.defects(table))
+    yield from members.reasons(table)
+    yield from services.reasons(table)
+    yield from pod_restarts.reasons(table)
+    yield from voter_counts.reasons(table)
+    if table.run.faults_known:
+        if table.run.lease is None:
+            yield from _server_reasons(table)
+            yield from marked_leaders.reasons(table)
+        else:
+            yield from no_crash.store_reasons(table)
+            yield from _candidate_reasons(table)
+        codes = {reason.code for result in results.values() if result.checked for reason in result.inconclusive}
+        # A run with that reason stops before its first fault, so "no fault" would only be a distraction.
+        if TURNS_UNCLEAR not in codes:
+            yield from _fault_reasons(table)
+        if not any(result.checked and not catalog.guarantees()[name].presumed for name, result in results.items()):
+            yield NOTHING_CHECKED
+    yield from _workload_reasons(table)
+
+
+def _early_stop_reason(stop: EarlyStop) -> Reason:
+    """Returns the reason why a run that stopped early cannot pass, although it has no violation."""
+    if stop.code == OUT_OF_TIME:
+        return Reason(OUT_OF_TIME, f"the run {describe_early_stop(stop)}")
+    return Reason("stopped-early", f"the run {describe_early_stop(stop)}, but that is not a failure in the final check")
+
+
+def _server_reasons(table: Table) -> Iterator[Reason]:
+    """Yields a reason if no leader was ever elected, or recovery failed or could not be seen."""
+    groups = table.groups.values()
+    if not any(op.value.established for group in groups for op in group.ops("state")):
+        yield NO_LEADER_EVER
+    for delay in cpu.delays(table, table.run.voters):
+        # Such a host may be hanging, so the role that it last reported shows no recovery.
+        if delay.latest == FOREVER and "majority" in [
+            phase for since, _, phase in table.phases if since > delay.earliest
+        ]:
+            yield Reason(
+                "starved", f"{delay.host} was short of CPU time throughout both recovery phases", (delay.host,)
+            )
+    if table.run.must_recover and "convergence" in table.run.unchecked:
+        for since in [since for since, _, phase in table.phases if phase == "everyone"][-1:]:
+            if any(run_stats.with_leader(group).first_from(since) == FOREVER for group in groups):
+                yield Reason(
+                    "no-recovery",
+                    "there was no leader after all faults were healed, and no failover deadline is set; set one with "
+                    "--failover-deadline",
+                )
+
+
+def _candidate_reasons(table: Table) -> Iterator[Reason]:
+    """Yields a reason if no candidate ever worked, no fault lasted a whole lease, or leadership never moved.
+
+    With default faults, a lock service that has a primary and replicas must also have failed over.
+    """
+    if not table.ops("act"):
+        yield Reason("no-leader-ever", "no candidate ever worked as leader")
+    lease, lengths_ns = lease_of(table), [_sure_length_ns(table, fault) for fault in effective_faults(table)]
+    if lengths_ns and max(lengths_ns) < lease.duration_ns:
+        lengths = f"({lease.duration_s:g} s); the longest fault lasted {format_duration(seconds(max(lengths_ns)))}"
+        yield Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}")
+    if table.ops("act") and not has_moved(table):
+        yield Reason("lead-never-moved", NEVER_MOVED)
+    run = table.run
+    if run.default_faults and run.replication and len(run.voters) > 1 and lengths_ns and not store_failovers(table):
+        yield NO_STORE_FAILOVER
+
+
+def _sure_length_ns(table: Table, fault: RecordedFault) -> int:
+    """Returns how long a fault was certainly active, from its confirmed start to its stop request, or 0."""
+    until = next((op.time for op in fault.ops if op.value.step == "stop"), table.last_time)
+    return until - fault.started.time if fault.started else 0
+
+
+def _fault_reasons(table: Table) -> Iterator[Reason]:
+    """Yields a reason if the faults tested nothing, or if none of the requested membership changes took effect."""
+    effective, changes = effective_faults(table), members.changes(table)
+    was_asked = changes.invokes or any(fault.f in MEMBERSHIP_FAULT_TYPES for fault in table.faults)
+    may_have_changed = changes.decided or changes.membership.has_undecided or changes.contradictions
+    if was_asked and not (may_have_changed or table.run.default_faults):
+        yield NO_CHANGE
+    elif not effective and not changes.decided:
+        is_verified = any(fault.started for fault in table.faults)
+        yield (
+            Reason("no-fault", "the faults had no effect: they did not affect any packet, disk sync or DNS lookup")
+            if is_verified
+            else NO_FAULT
+        )
+    elif effective and all(fault.value.isolates_clients for fault in effective) and table.run.lease is None:
+        has_writers = clients.of_class(table, "write") or clients.of_class(table, "conditional")
+        if not has_writers and not any(is_custom(op) and op.type == "ok" for op in table.record.clients):
+            yield Reason(
+                "no-fault", "the faults only isolated clients, but no client was running, so nothing was tested"
+            )
+
+
+def _workload_reasons(table: Table) -> Iterator[Reason]:
+    """Yields a reason if no operation of the user's workload succeeded, so that a broken client cannot pass a run."""
+    if table.run.workload and not any(op.type == "ok" and is_custom(op) for op in table.record.clients):
+        error = next((op.error for op in table.record.clients if op.error and is_custom(op)), None)
+        why = f"; first error: {error[:200]!r}" if error else ""
+        yield Reason("workload-failed", f"none of your workload's operations succeeded{why}")

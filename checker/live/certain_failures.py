@@ -1,0 +1,57 @@
+"""Finds the failures that are already certain while a run is in progress (docs/schedules.md, "Stopping early").
+
+The usual guarantees check the history so far, under the run's `--fail-on` and `--accept`. Warnings, unconfirmed
+findings and misses of shortened deadlines are not violations, so they never count. Nor does a violation that later ops
+could still explain:
+
+1.  Its type is marked `needs_whole_run`. A server that cannot start, for example, may yet start.
+2.  A fault has changed a server's data, and may be the cause. The final reads can decide that
+    (`checker.violations.fault_impact`).
+3.  It is a deadline for a lease that passed so recently that work reports may still be buffered on a host.
+4.  It is so recent that Kubernetes may yet report that it was stopping a pod.
+
+Custom guarantees are not checked, because they may rely on the end of the history.
+
+Example: at 152 s, a second server reports that it leads epoch 9. From then on, that failure is certain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from onethrone.checker import catalog
+from onethrone.checker.facts.table import Table
+from onethrone.checker.history import Op
+from onethrone.checker.loading import load_record, tabulate
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.verdict import check_guarantees, gc_paused
+from onethrone.checker.violations.impact import worst_first
+from onethrone.plugins.kubernetes.checker import kubelet
+from onethrone.plugins.leases.checker.lease_stats import FOLDED_MAX_NS
+
+
+def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecord]:
+    """Returns the violations that no later op can explain, worst first.
+
+    Args:
+        ops: The history so far.
+        known_until: The run time, in ns, up to which all reports have arrived. Later violations are left out.
+
+    Raises:
+        InvalidValue: An op is malformed.
+    """
+    with gc_paused():
+        record = load_record(ops)
+        if record.run.kubernetes:
+            known_until = max(1, known_until - kubelet.LATE_NS)
+        record.known_until = max(1, known_until - FOLDED_MAX_NS) if record.run.lease else known_until
+        table = tabulate(record, record.run)
+        results, _ = check_guarantees(table, catalog.guarantees_of(table.run.election).values())
+    violations = worst_first(list(results.values()))
+    return [violation for violation in violations if violation.time <= known_until and _is_final(table, violation)]
+
+
+def _is_final(table: Table, violation: ViolationRecord) -> bool:
+    """Returns True unless the rest of the run could still explain this violation."""
+    kind = catalog.violation_types()[violation.code]
+    return not (kind.needs_whole_run or (kind.data_fault_rule and table.when("data").may))

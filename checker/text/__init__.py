@@ -1,0 +1,1 @@
+"""Words for messages: plurals, synonyms, and a system's own vocabulary."""

@@ -1,0 +1,1 @@
+"""Decides what a guarantee's finding means: a violation, a warning, or an uncertainty. Start at `findings`."""

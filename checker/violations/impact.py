@@ -1,0 +1,160 @@
+"""Describes the impact of a run's findings: one short sentence per violation type, worst first.
+
+Each `ViolationType` builds its sentence from the fields of the violations, in the system's own words, and declares how
+bad it is. Wrong data is worst, then two leaders, then the protocol violations that can lead to either, then missed
+deadlines. Within one type, the violation that lost more, lasted longer or was more stale is worse. Ties go to the
+earlier violation.
+
+>>> two = ViolationRecord("unique-leader", "", [], ["n1", "n2"], [], 16, code="two-leaders", numbers={"epoch": 1})
+>>> counts = {"lost": 35, "acknowledged": 164}
+>>> lost = ViolationRecord("durability", "", [], ["n1"], [], 63, code="lost-write", numbers=counts)
+>>> results = [Result("unique-leader", False, [two]), Result("durability", False, [lost])]
+>>> [impact.text for impact in impact_of([two, lost], results, Vocabulary(epoch="term"))]
+['Lost 35 of 164 acknowledged writes.', 'Two leaders in term 1.']
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from operator import attrgetter
+from typing import NamedTuple
+
+from onethrone.checker import catalog
+from onethrone.checker.facts import dns
+from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.model.results import DNS_FAULT, KNOWN_LIMIT, SETTING, VIOLATIONS_MAX, Result, ViolationRecord
+from onethrone.checker.model.wording import Phrases, describe_cluster, name_servers
+from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.text.vocabulary import Vocabulary
+
+REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
+"""The codes that only occur in the impact of a data fault. Its other entries use the codes of violations."""
+
+_FAULT_SENTENCES = {
+    REFUSED_DATA: "{} refused to run with the modified data.",
+    NOT_REJOINED: "{} never rejoined.",
+}
+
+
+class ImpactSentence(NamedTuple):
+    """One sentence that summarizes all violations of one type."""
+
+    text: str
+    """The sentence, with its period, followed by any `ViolationType.details`."""
+    code: str
+    """The code of the violation type."""
+    violation: int
+    """The position of the worst of these findings in `Verdict.findings`, counting from 1."""
+    occurrences: int = 1
+    """The number of listed findings of this type."""
+    advice: str = ""
+    """The `advice` of the worst of these findings."""
+    guarantee: str = ""
+
+    @property
+    def brief(self) -> str:
+        """The first sentence of `text`, with its period."""
+        first, has_more, _ = self.text.partition(". ")
+        return f"{first}." if has_more else first
+
+
+def by_badness(findings: Iterable[ViolationRecord]) -> list[ViolationRecord]:
+    """Returns the findings worst first. A real violation comes before any warning that was promoted to a failure."""
+
+    def badness(finding: ViolationRecord) -> tuple[float, ...]:
+        kind = catalog.type_of(finding.guarantee, finding.code)
+        extent = () if kind is None else kind.extent(finding)
+        rank = catalog.impact_rank(finding.guarantee, finding.code)
+        return finding.is_promoted, *rank, *(-part for part in extent), finding.time
+
+    return sorted(findings, key=badness)
+
+
+def to_list(findings: Iterable[ViolationRecord]) -> list[ViolationRecord]:
+    """Returns at most `VIOLATIONS_MAX` findings, by time: the worst of each code and level, and then the earliest."""
+    by_time = sorted(findings, key=attrgetter("time"))
+    if len(by_time) <= VIOLATIONS_MAX:
+        return by_time
+    worst = {(finding.code, finding.level): finding for finding in reversed(by_badness(by_time))}
+    by_time.sort(key=lambda finding: worst[finding.code, finding.level] is not finding)
+    return sorted(by_time[:VIOLATIONS_MAX], key=attrgetter("time"))
+
+
+def worst_first(results: Iterable[Result]) -> list[ViolationRecord]:
+    """Returns the listed findings that fail the run, worst first."""
+    return by_badness(violation for result in results for violation in result.violations)
+
+
+def impact_of(
+    findings: Iterable[ViolationRecord], results: Sequence[Result], words: Vocabulary, first_number: int = 1
+) -> list[ImpactSentence]:
+    """Returns one sentence for each type of finding, worst first.
+
+    Args:
+        findings: Findings from `results`, in any order.
+        results: The results of the run, whose statistics some sentences use.
+        words: The system's own words.
+        first_number: The number that reports give to the worst of the findings.
+    """
+    by_name = {result.name: result for result in results}
+    impact, number = [], first_number
+    for (guarantee, code), group in groupby(by_badness(findings), key=attrgetter("guarantee", "code")):
+        same = list(group)
+        if code in _FAULT_SENTENCES:
+            text = _FAULT_SENTENCES[code].format(name_servers(host for finding in same for host in finding.servers))
+        else:
+            text = _sentence(Phrases(same, by_name.get(guarantee) or Result(guarantee, False), words))
+        impact.append(ImpactSentence(text, code, number, len(same), same[0].advice, guarantee))
+        number += len(same)
+    return impact
+
+
+def name_cluster(sentence: str, code: str, cluster: str, guarantee: str = "") -> str:
+    """Makes the cluster the subject of an impact sentence, unless that type of violation names its own subject.
+
+    >>> name_cluster("Two leaders in term 1.", "two-leaders", "etcd")
+    'etcd had two leaders in term 1.'
+    """
+    violation_type = catalog.type_of(guarantee, code)
+    if violation_type is None or not violation_type.headline:
+        return sentence
+    return violation_type.headline.format(cluster=describe_cluster(cluster), impact=sentence[:1].lower() + sentence[1:])
+
+
+def describe_causes(impact: Sequence[ViolationRecord]) -> str:
+    """Names the data faults behind these findings: "the wipe fault on n2 (f1)", or "4 data faults on n2"."""
+    faults = [fault for finding in impact for fault in finding.faults]
+    causes = {(fault["fault"], fault["f"], host) for fault in faults for host in fault["hosts"]}
+    names, fault_types, hosts = (sorted({cause[part] for cause in causes}) for part in range(3))
+    if len(names) == 1:
+        return f"the {fault_types[0]} fault on {join_with_and(hosts)} ({names[0]})"
+    return f"{len(names)} data faults on {join_with_and(hosts)}"
+
+
+def _sentence(phrases: Phrases) -> str:
+    """Returns the impact sentence for the violations of one type, with their count or their groups if useful."""
+    worst, groups = phrases.worst, phrases.groups
+    count = len(phrases.violations)
+    if worst.level == "failure":
+        count += phrases.result.more_violations
+    if worst.code.startswith(PREFIX):
+        return f"Your guarantee {worst.guarantee} was violated{f' {count:,} times' if count > 1 else ''}."
+    violation_type = catalog.type_of(worst.guarantee, worst.code)
+    if violation_type is None:  # from a version without codes, or a later one
+        return f"The {worst.guarantee} guarantee was violated."
+    text = violation_type.impact(phrases)
+    if worst.explained_by == SETTING:
+        text = f"No {phrases.words.leader} for {phrases.duration}, because {worst.setting} ruled out a failover"
+    if worst.since is not None and len(phrases.violations) > 1 and not violation_type.states_count:
+        at_least = phrases.at_least if count == len(phrases.violations) else ""
+        text += f" (the longest of {at_least}{count:,} occurrences)"
+    elif len(groups) > 1:
+        text += f" in {phrases.at_least}{plural(len(groups), phrases.words.group)}"
+    elif groups:
+        text += f" ({phrases.words.group} {worst.group})"
+    if worst.explained_by == KNOWN_LIMIT:
+        text += " (a known limit)"
+    if worst.explained_by == DNS_FAULT:
+        text += f". At that time, {dns.describe(worst.faults)}"
+    return f"{text}. {violation_type.details(phrases)}".rstrip()

@@ -1,0 +1,1 @@
+"""Files, processes, formats and the terminal. Nothing here knows what a cluster is."""

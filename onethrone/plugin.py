@@ -1,0 +1,57 @@
+"""Everything that a plug-in can declare. docs/plug-ins.md is the guide.
+
+A plug-in is one `Plugin`, which its package lists in the entry-point group `onethrone.plugins`:
+
+    def _system() -> type[System]:
+        from onethrone_acme.system import Acme
+
+        return Acme
+
+    PLUGIN = Plugin(name="acme", summary="Tests AcmeDB.", systems=(Named("acme", _system),))
+
+Every command loads all declarations. So a declaration imports its implementation inside functions, which the core calls
+only for a run that uses the plug-in. The core reads the fields through `onethrone.extension`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from onethrone.extension import Declaration, Named, Offer
+
+if TYPE_CHECKING:
+    from onethrone.declarations.commands import Subcommand
+    from onethrone.harness.systems.interface import System
+
+
+@dataclass(frozen=True, kw_only=True)
+class Plugin(Declaration):
+    """The declaration of a plug-in. Each field here is one extension point, and all of them are optional."""
+
+    # ---- Commands
+
+    commands: tuple[Subcommand, ...] = ()
+    """Subcommands of `onethrone`."""
+
+    # ---- Plans
+
+    # ---- Systems
+
+    systems: tuple[Named[type[System]], ...] = ()
+    """Systems under test, which `--system NAME` selects."""
+
+    # ---- Runs
+
+    # ---- Faults
+
+    # ---- Histories
+
+    # ---- Verdicts
+
+    # ---- Reports
+
+    # ---- Other plug-ins
+
+    offers: tuple[Offer, ...] = ()
+    """Objects that other plug-ins look up, such as a system's log format."""

@@ -1,0 +1,1 @@
+"""Tests the user's application through the failovers of its database."""

@@ -1,0 +1,477 @@
+"""Guarantee `application-recovery`: an application works again soon after the cluster does.
+
+`plugins.applications.checker.outages` finds the outages of each application, and `plugins.applications.checker.gaps`
+times them. For the user's applications, each outage is at most one of the first two findings:
+
+    did-not-reconnect       a piece of the `ReconnectGap` missed the deadline, and the outage outlasted that piece
+    slow-reconnect          it missed the deadline in any other way. This is a warning
+    application-downtime    one failover cost more than `max_downtime_s`
+    application-exited      it exited, and was not restarted
+    application-restarted   it exited, and its restart policy restarted it. This is a warning
+
+The rules:
+
+1.  The guarantee is enforced even if the cluster has no failover deadline.
+2.  A run that ends before an application has either recovered or failed is inconclusive. So is a run in which it
+    never worked.
+3.  `max_downtime_s` does not count the time in which faults left no healthy majority, or affected the route.
+4.  The automatic client fails whenever it misses its deadline. It is slow if other clients could write for a whole
+    failover deadline while it could not. If none of its writes is ever acknowledged, the run is inconclusive.
+5.  The automatic client's findings are warnings if `availability` is not enforced, or if the harness only inferred that
+    the port is a proxy for the primary.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from onethrone.checker.deadlines.comparison import GapComparison, GapPiece, compare
+from onethrone.checker.facts import writes
+from onethrone.checker.facts.conditions import leaders
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.writes import Attempt
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
+from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_duration, seconds
+from onethrone.checker.model.wording import Phrases
+from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.violations.findings import Findings
+from onethrone.plugins.applications.checker import causes as application_causes
+from onethrone.plugins.applications.checker import cluster_share, outages
+from onethrone.plugins.applications.checker import recovery_rules as rules
+from onethrone.plugins.applications.checker import requests as applications
+from onethrone.plugins.applications.checker.gaps import DowntimeGap, ProxyGap, ReconnectGap, RecoveryGap, SlowProxyGap
+from onethrone.plugins.applications.checker.outages import Outage
+from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
+from onethrone.plugins.kubernetes.checker import marked_leaders
+
+ERROR_CHARS: Final = 200
+
+
+def check(table: Table) -> Result:
+    """Checks the outages and exits of the user's applications, and the outages of the automatic client."""
+    findings, reasons, written = Findings(table, GUARANTEE.name), [], table.written
+    if automatic := rules.automatic_client(written):
+        reasons += _check_automatic_client(written, findings, automatic)
+    for application in rules.of_user(table.run):
+        requests = applications.requests(written, application.via)
+        if (first_success := next((request for request in requests if request.is_ok), None)) is None:
+            message = f"no request to {application.via} succeeded{_describe_error(requests, 'it got')}"
+            reasons.append(Reason("no-application-writes", message))
+            continue
+        _check_exits(written, findings, application, first_success.invoke.time)
+        reasons += _check_outages(written, findings, application)
+        reasons += _check_downtime_limit(written, findings, application)
+    return findings.result({"applications": len(table.run.applications)} if table.run.applications else {}, reasons)
+
+
+# ---- the user's applications -----------------------------------------------------------------------------------------
+
+
+def _check_outages(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
+    """Adds a finding for each outage of an application that missed its recovery deadline.
+
+    Returns the inconclusive reasons if it is unclear whether the application recovered in time. Returns [] if it did,
+    or if it has certainly failed to reconnect or has exited permanently.
+    """
+    final_exit, reasons = rules.final_exit(table, application), []
+    observed_until = final_exit.time if final_exit else rules.observed_until(table, application)
+    has_failed = final_exit is not None
+    for outage in rules.outages_of(table, application):
+        facts = (table, application, outage, rules.accepting_writes(table), observed_until)
+        waits = compare(table, [ReconnectGap.of(*facts)])
+        down_until = outage.until
+        if table.record.known_until is not None:  # in a run in progress, it may yet recover while a timer is running
+            down_until = min(down_until, observed_until, table.checked_until)
+        if stuck := [wait for wait in waits.missed if wait.worst_case.until < down_until]:
+            has_failed = True
+            findings.add_sums(waits)
+            _add_missed_deadline(table, findings, DID_NOT_RECONNECT, application, outage, stuck[0])
+            continue
+        in_all = findings.add_sums(compare(table, [RecoveryGap.of(*facts)]))
+        if slow := [*waits.missed, *in_all.missed]:
+            _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, slow[0])
+        elif in_all.unclear:
+            _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, *in_all.unclear[0])
+        unfinished = [(wait, why) for wait, why in waits.unclear if wait.until < outage.until]
+        reasons += GapComparison(unclear=unfinished).reasons("was down", application.via)
+    if not (has_failed or reasons):
+        reasons += _why_unfinished(table, application)
+    return [] if has_failed else reasons
+
+
+def _why_unfinished(table: Table, application: TestedApplication) -> Iterator[Reason]:
+    """Yields a reason unless the history shows that an application worked again after the last fault."""
+    name, requests = application.via, applications.requests(table, application.via)
+    ongoing = [outage for outage in rules.outages_of(table, application) if not outage.is_over]
+    last_step_at = max((time for time in rules.steps_at(table) if time < table.shutdown_at), default=-FOREVER)
+    if ongoing:
+        down = _format(rules.observed_until(table, application) - ongoing[0].since)
+        message = f"{name} had been down for {down} when the run ended, but had not yet had its full time to recover"
+        yield Reason("no-recovery", message + _describe_error(ongoing[0].requests, "it got"))
+    elif not any(request.is_ok and request.invoke.time > last_step_at for request in requests):
+        later = [request for request in requests if request.invoke.time > last_step_at]
+        message = f"no request to {name} succeeded after the last fault{_describe_error(later, 'it got')}"
+        yield Reason("no-recovery", message)
+
+
+def _add_missed_deadline(
+    table: Table,
+    findings: Findings,
+    kind: ViolationType,
+    application: TestedApplication,
+    outage: Outage,
+    wait: GapPiece,
+    uncertainty: Reason | None = None,
+) -> None:
+    """Adds a finding for a whole outage, in which `wait` missed its deadline. With `uncertainty`, it is unproven."""
+    name, until = application.via, min(outage.until, rules.observed_until(table, application))
+    requests = _requests_during(outage, wait)
+    answered = [request for request in requests if request.answer and request.answer.time < wait.until]
+    error, _ = outages.commonest_error(answered)
+    recovered_at = cluster_share.cluster_recovered_at(table, outage.since, until)
+    blame = application_causes.blame(table, application, wait)
+    if stale := marked_leaders.describe_stale_labels(table, wait.overdue_at):
+        blame = application_causes.Responsibility(stale)
+    symptom = f"{name} was down for {_format(until - outage.since)}"
+    numbers = {"waited_s": seconds(wait.counted.length_ns), "deadline_s": seconds(wait.deadline_ns)}
+    if (failed_share := cluster_share.failed_share(outage, recovered_at, until)) < 1:
+        numbers["failed_percent"] = round(100 * failed_share)
+        symptom = f"{name} failed {numbers['failed_percent']}% of its requests for {_format(until - outage.since)}"
+    if not outage.is_over:
+        symptom += " and never recovered"
+    message = (
+        f"{symptom}, although {_describe_situation(table, outage, wait)}"
+        f"{_describe_error(answered, 'it got') or '; its requests hung'}. {blame.evidence}"
+    )
+    finding = _new_finding(findings, kind, message, _proof(requests), wait.overdue_at, (outage.since, until))
+    finding.application, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
+    finding.numbers |= numbers
+    finding.gap = wait.record()
+    finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
+    if outage.is_over:
+        finding.numbers["recovered_s"] = seconds(until - outage.since)
+    if marked_leaders.marker(table):
+        finding.numbers["marked_leader"] = 1
+    if blame.is_application:
+        finding.numbers["application_responsible"] = 1
+    finding.advice = application_causes.advice(table, outage, wait, error)
+    if blame.suspect:
+        finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
+    elif stale:
+        finding.advice, finding.numbers["stale_label"] = marked_leaders.STALE_LABEL_ADVICE, 1
+    findings.append(finding, (), uncertainty)
+
+
+def _requests_during(outage: Outage, wait: GapPiece) -> Sequence[Attempt]:
+    """Returns the requests of an outage that were sent while a wait's timer ran, or else the last one before."""
+    counted = [request for request in outage.requests if request.invoke.time in wait.counted]
+    return counted or [request for request in outage.requests if request.invoke.time < wait.until][-1:]
+
+
+def _describe_situation(table: Table, outage: Outage, wait: GapPiece) -> str:
+    """Returns a clause such as "n2 accepted writes, and the old primary n1 refused connections"."""
+    time, word = wait.overdue_at, table.run.words.leader
+    serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'the cluster'} accepted writes"
+    if marker := marked_leaders.marker(table):  # nothing shows whether that leader worked
+        serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'a pod'} had {marker}"
+    if not any(fault.effects for fault in table.faults_at(time)):
+        return f"{serving} and all faults were healed"
+    old = [host for host in rules.old_leaders(table, outage.since, time) if time in table.when("down", of=host).sure]
+    if old and not rules.silent_faults(table, time, time + 1):
+        return f"{serving} and the old {word} {join_with_and(sorted(old))} refused connections"
+    return f"{serving} and no fault kept it from that {word}"
+
+
+def _check_exits(table: Table, findings: Findings, application: TestedApplication, working_since: int) -> None:
+    """Adds a finding if an application exited and stayed down, and one finding for all exits that led to a restart.
+
+    Restarts only count after `working_since`, the time of its first successful request, in ns. Exits that a fault on
+    its own host explains never count.
+    """
+    name, final_exit = application.via, rules.final_exit(table, application)
+    advice = "Catch connection errors, including those of idle connections, and reconnect instead of exiting"
+    if final_exit:
+        until = max(final_exit.time, rules.observed_until(table, application))
+        message = f"{name} {_describe_exit(final_exit)} and was not restarted, so it never recovered"
+        message += _describe_last_line(final_exit)
+        span = (final_exit.time, until)
+        finding = _new_finding(findings, EXITED, message, [final_exit.index], final_exit.time, span)
+        finding.application, finding.advice = name, advice
+        findings.append(finding, ["presence"])
+    if covered := [op for op in rules.exits(table, application) if op is not final_exit and op.time > working_since]:
+        first = covered[0]
+        message = f"{name} {_describe_exit(first)}, and its restart policy restarted it{_describe_last_line(first)}"
+        if len(covered) > 1:
+            message += f". It exited {plural(len(covered), 'time')} in all"
+        finding = findings.new(RESTARTED, message, [first.index], [], first.time, exits=len(covered))
+        finding.application, finding.advice = name, advice
+        findings.append(finding, ["presence"])
+
+
+def _describe_exit(op: Op) -> str:
+    """Says how a service exited, as a phrase such as "exited with status 1"."""
+    return str(op.value.exit.describe()) if op.value.exit else "exited"
+
+
+def _describe_last_line(op: Op) -> str:
+    """Returns a clause that quotes the line that best explains the exit of a service, or "" if it printed none."""
+    lines = op.value.exit.last_lines if op.value.exit else []
+    return f"; it last logged {lines[0][:ERROR_CHARS]!r}" if lines else ""
+
+
+# ---- the limit on downtime -------------------------------------------------------------------------------------------
+
+
+def _check_downtime_limit(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
+    """Adds a finding for each failover that cost more than `max_downtime_s`. Returns the uncertain ones as reasons."""
+    if (limit_s := table.run.applications[application.via].max_downtime_s) is None:
+        return []
+    reasons, label = [], f"in which {application.via} was down in one failover"
+    for outage in rules.outages_of(table, application):
+        until = min(outage.until, rules.observed_until(table, application))
+        for span in cluster_share.failovers(table, outage.since, until):
+            hosts = frozenset(table.run.ensemble) - rules.old_leaders(table, *span)
+            gap = DowntimeGap(hosts, *span, round(limit_s * 1e9), application, outage, label=label)
+            waits = findings.add_sums(compare(table, [gap]))
+            for wait in waits.missed[:1]:
+                _add_long_downtime(table, findings, application, outage, wait)
+            reasons += waits.reasons("was down", application.via)
+    return reasons
+
+
+def _add_long_downtime(
+    table: Table, findings: Findings, application: TestedApplication, outage: Outage, wait: GapPiece
+) -> None:
+    """Adds a finding that an application's downtime exceeded `max_downtime_s` in the failover that `wait` covers."""
+    name, span = application.via, wait.whole.span
+    cluster_ns = cluster_share.cluster_recovered_at(table, *span) - span[0]
+    limit_s = table.run.applications[name].max_downtime_s or 0
+    requests = [request for request in outage.requests if request.invoke.time < span[1]]
+    message = (
+        f"{name} was down for {_format(span[1] - span[0])} in one failover, and its limit is {format_duration(limit_s)}"
+        f"; the cluster's share was {_format(cluster_ns)}{_describe_error(requests, 'it got')}"
+    )
+    finding = _new_finding(findings, LONG_DOWNTIME, message, _proof(requests), wait.overdue_at, span)
+    finding.application, finding.gap = name, wait.record()
+    finding.numbers |= {"limit_s": limit_s, "cluster_s": seconds(cluster_ns)}
+    if outage.is_over:
+        finding.numbers["recovered_s"] = finding.numbers["duration_s"]
+    if cluster_ns >= wait.deadline_ns:
+        finding.advice = "The failover alone took longer. Shorten the cluster's timeouts, or raise max_downtime_s"
+    else:
+        finding.advice = "Shorten the application's timeouts and retry delays, and the health checks of its proxy"
+    findings.append(finding, ())
+
+
+# ---- the automatic client --------------------------------------------------------------------------------------------
+
+
+def _check_automatic_client(table: Table, findings: Findings, client: TestedApplication) -> list[Reason]:
+    """Adds a finding for each long write outage of Onethrone's proxy or Sentinel client while the primary took writes.
+
+    Returns the inconclusive reasons for the waits that only possibly missed its deadline.
+    """
+    advice, is_enforced = _advice_on_guess(table), "availability" not in table.run.unchecked
+    if not any(op.via for op in writes.acknowledgements(table)):
+        return _check_never_served(table, findings, advice) if is_enforced and writes.served(table) else []
+    accepting, is_tolerated = rules.accepting_writes(table), bool(advice) or not is_enforced
+    gaps = [ProxyGap.of(table, client, outage, accepting, FOREVER) for outage in rules.outages_of(table, client)]
+    waits = findings.add_sums(compare(table, gaps))
+    for wait in waits.missed:
+        attempts = rules.automatic_attempts(table, wait.since, wait.until)
+        message = (
+            f"no write through {client.via} succeeded for {wait.describe_length()} ({wait.describe_deadline()}), "
+            f"although {join_with_and(sorted(leaders(table).at(wait.since)))} was accepting writes "
+            f"and no fault affected that route{_describe_error(attempts)}"
+        )
+        findings.add_miss(DID_NOT_RECONNECT, message, _proof(attempts), wait, advice=advice, is_tolerated=is_tolerated)
+    if not waits.missed:
+        _check_slow_reconnects(table, findings, advice)
+    if not findings.would_fail(DID_NOT_RECONNECT, is_tolerated=is_tolerated):
+        return []
+    return waits.reasons("did not serve any of the application's writes")
+
+
+def _advice_on_guess(table: Table) -> str:
+    """Returns advice on how to confirm a proxy port that Onethrone only inferred, or "" if it inferred none."""
+    if "via" not in table.run.inferred:
+        return ""
+    return (
+        f"Onethrone only inferred that this port is a proxy for the {table.run.words.leader}. If it is one, "
+        f"add {table.run.inferred['via']} to [settings] in a system file, and an outage there fails the run"
+    )
+
+
+def _check_never_served(table: Table, findings: Findings, advice_on_guess: str) -> list[Reason]:
+    """Returns an inconclusive reason for Onethrone's proxy or Sentinel client, given that none of its writes succeeded.
+
+    Returns [] if it sent none. A non-empty `advice_on_guess` means that the proxy was only inferred, and may be tied to
+    one replica. This then adds a warning with that advice, and returns [].
+    """
+    if not (attempts := rules.automatic_attempts(table, -FOREVER, FOREVER)):
+        return []
+    message = (
+        f"none of the application's writes through {attempts[0].invoke.via} succeeded"
+        f"{_describe_error(attempts, 'it got')}; check that address, the client's credentials and the proxy's "
+        "configuration"
+    )
+    if not advice_on_guess:
+        return [Reason("no-application-writes", message)]
+    first, last = (answer or invoke for invoke, answer in (attempts[0], attempts[-1]))
+    span = (first.time, last.time)
+    finding = _new_finding(findings, DID_NOT_RECONNECT, message, [first.index, last.index], first.time, span)
+    finding.advice = advice_on_guess
+    findings.append(finding, ["presence"], is_tolerated=True)
+    return []
+
+
+def _check_slow_reconnects(table: Table, findings: Findings, advice_on_guess: str) -> None:
+    """Adds a `slow-reconnect` finding for each long write outage of Onethrone's own proxy or Sentinel client.
+
+    An outage is long if other clients could write for more than a failover deadline of it. `advice_on_guess` replaces
+    the default advice unless it is empty.
+    """
+    leader, label = table.run.words.leader, "in which the application could not write"
+    for since, until in writes.waits_of_application(table):
+        if until - since <= min(writes.GAP_NS, table.run.convergence_ns):  # there is one span for each write
+            continue
+        waits = compare(table, [SlowProxyGap(frozenset(), since, until, table.run.convergence_ns, label=label)])
+        if not findings.add_sums(waits).overdue:
+            continue
+        wait, uncertainty = next(iter(waits.overdue.items()))
+        attempts = rules.automatic_attempts(table, since, until)
+        message = (
+            f"the application could not write for {_format(until - since)}, "
+            f"although the {leader} accepted writes from other clients{_describe_error(attempts)}"
+        )
+        finding = _new_finding(findings, SLOW_RECONNECT, message, _proof(attempts), since, (since, until))
+        finding.advice = advice_on_guess or f"Check how the application finds the {leader}"
+        finding.gap = wait.record()
+        findings.append(finding, ["presence"], uncertainty)
+
+
+# ---- in words --------------------------------------------------------------------------------------------------------
+
+
+def _new_finding(
+    findings: Findings, kind: ViolationType, message: str, ops: Iterable[int], time: int, span: tuple[int, int]
+) -> ViolationRecord:
+    """Returns a finding about a span of time, without recording it."""
+    finding = findings.new(kind, message, ops, [], time, duration_s=seconds(span[1] - span[0]))
+    finding.since, finding.until = span
+    return finding
+
+
+def _proof(requests: Sequence[Attempt]) -> list[int]:
+    """Returns the op indexes of the first and last unsuccessful request, and of the first with the commonest error."""
+    failed = [request for request in requests if not request.is_ok] or requests
+    ops, (error, _) = [answer or invoke for invoke, answer in failed], outages.commonest_error(failed)
+    return [op.index for op in (*ops[:1], *ops[-1:], *[op for op in ops if op.error == error][:1])]
+
+
+def _describe_error(requests: Iterable[Attempt], subject: str = "clients got") -> str:
+    """Returns a clause such as "; clients got 'timeout' (3 times)" for the most common error, or "" without errors."""
+    error, count = outages.commonest_error(requests)
+    return f"; {subject} {error[:ERROR_CHARS]!r} ({plural(count, 'time')})" if error else ""
+
+
+def _format(time_ns: int) -> str:
+    """Formats a duration in nanoseconds for people."""
+    return format_duration(seconds(time_ns))
+
+
+def _outage_impact(of: Phrases) -> str:
+    """Returns a sentence that says which application was down for how long, in the worst outage past its deadline."""
+    name, numbers, although = of.worst.application, of.worst.numbers, f"although the {of.words.leader} accepted writes"
+    if not name:
+        # Next to the user's own applications, the automatic client must not be mistaken for one of them.
+        client = "Onethrone's client of the proxy or Sentinels" if of.result.stats else "The application"
+        return f"{client} could not write for {of.duration}, {although}"
+    if "stale_label" in numbers:
+        although = f"while both the old and the new {of.words.leader} had the {of.words.leader}'s label"
+    elif "marked_leader" in numbers:
+        although = f"although a pod was marked as the {of.words.leader}"
+    symptom = "was down"
+    if "failed_percent" in numbers:
+        symptom = f"failed {numbers['failed_percent']}% of its requests"
+    length = of.duration if "recovered_s" in numbers else f"at least {of.duration}"
+    subject = f"{name} did not reconnect: it" if of.worst.code == DID_NOT_RECONNECT.code else name
+    return f"{subject} {symptom} for {length}, {although}"
+
+
+def _restart_impact(of: Phrases) -> str:
+    """Returns a sentence such as "api crashed 3 times and was restarted", for the most restarted application."""
+    count = int(of.worst.numbers.get("exits", 1))
+    return f"{of.worst.application} crashed {'once' if count == 1 else plural(count, 'time')} and was restarted"
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+EXITED = ViolationType(
+    code="application-exited",
+    requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
+    severity="medium",
+    title="the application exited and was not restarted",
+    impact=lambda of: f"{of.worst.application} exited and never recovered",
+    rank=19,
+)
+DID_NOT_RECONNECT = ViolationType(
+    code="did-not-reconnect",
+    severity="medium",
+    title="the application did not reconnect to the primary",
+    impact=_outage_impact,
+    rank=19,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+LONG_DOWNTIME = ViolationType(
+    code="application-downtime",
+    requires=Requirement(
+        lambda table, _: any(entry.max_downtime_s for entry in table.run.applications.values()),
+        "no application sets max_downtime_s",
+    ),
+    severity="medium",
+    title="the application was down for longer than max_downtime_s in a failover",
+    impact=lambda of: (
+        f"{of.worst.application} was down for {of.duration} in one failover, "
+        f"and its limit is {format_duration(of.worst.numbers.get('limit_s', 0))}"
+    ),
+    rank=20,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+SLOW_RECONNECT = ViolationType(
+    code="slow-reconnect",
+    severity="medium",
+    title="the application was slow to find the new primary",
+    impact=_outage_impact,
+    rank=25,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+RESTARTED = ViolationType(
+    code="application-restarted",
+    requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
+    severity="medium",
+    title="the application crashed and was restarted",
+    impact=_restart_impact,
+    states_count=True,
+    rank=26,
+    extent=by_number("exits"),
+)
+
+GUARANTEE = Guarantee(
+    name="application-recovery",
+    statement="Your application works again within a minute of the failover deadline, once the cluster accepts writes.",
+    category="liveness",
+    check=check,
+    violation_types=(DID_NOT_RECONNECT, SLOW_RECONNECT, LONG_DOWNTIME, EXITED, RESTARTED),
+    applies_to_history=lambda table: bool(table.run.applications or rules.automatic_client(table)),
+    presumed=True,
+    is_about_cluster=False,
+    per_group=False,
+    condition="the application is down",
+)

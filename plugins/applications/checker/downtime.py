@@ -1,0 +1,115 @@
+"""Measures each application's downtime next to the cluster's (docs/applications.md).
+
+An *outage* is a time in which an application's requests hung, or failed far more often than before the first fault
+(`plugins.applications.checker.outages`). The cluster has *recovered* once it has a leader again, and accepts the writes
+of Onethrone's own clients if there are any:
+
+    cluster        ok ok  x  x  x  x  ok ok ok ok ok ok ok ok ok ok
+    application    ok ok  x  x  x  x  x  x  x  x  x  x  x  x  ok ok
+    outage               |<-- cluster ->|<---- application ---->|
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from onethrone.checker.facts.table import Table
+from onethrone.plugins.applications.checker import ledger as application_ledger
+from onethrone.plugins.applications.checker import recovery_rules as rules
+from onethrone.plugins.applications.checker import requests as applications
+from onethrone.plugins.applications.checker.cluster_share import cluster_recovered_at, failed_share, failovers
+from onethrone.plugins.applications.checker.outages import Outage, commonest_error, sent
+from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
+
+
+class ApplicationOutage(msgspec.Struct, frozen=True):
+    """A time in which an application did not work. Times are in ns since the start of the run."""
+
+    since: int
+    until: int
+    is_over: bool
+    """False if the application had not recovered when the run ended."""
+    cluster_recovered_at: int
+    """When the cluster first served steadily again. It is `since` if the cluster had no outage, and at most `until`."""
+    is_failover: bool
+    """Whether another server became the leader during the outage."""
+    faults: tuple[str, ...]
+    """The ids of the faults that were active when it began, latest first, or else of the one that had just ended."""
+    error: str
+    """The most common error of its requests, or "" if they only hung."""
+    failed_share: float = 1.0
+    """The share of its requests that failed after the cluster had recovered. It is 1 unless some succeeded."""
+    blocked_ns: int = 0
+    """For an outage without a failover, how long faults were acting on the application's route to the leader."""
+
+
+class ApplicationSummary(msgspec.Struct, frozen=True):
+    """What happened to one application during a run. `Verdict.applications` has one for each application."""
+
+    name: str
+    succeeded: int
+    failed: int
+    """The number of requests that were refused, got an error or got no answer."""
+    lost: int | None
+    """The number of acknowledged writes that are missing at the end. None if they were not counted."""
+    duplicated: int | None
+    outages: list[ApplicationOutage]
+
+
+def summaries(table: Table) -> list[ApplicationSummary]:
+    """Returns a summary of each of the run's applications."""
+    return [_summary(table, application) for application in rules.of_user(table.run)]
+
+
+def _summary(table: Table, application: TestedApplication) -> ApplicationSummary:
+    """Counts an application's requests by outcome, and lists its outages."""
+    name, written = application.via, table.written
+    requests = sent(applications.requests(table, name))
+    succeeded = sum(1 for request in requests if request.is_ok)
+    counts, has_list = application_ledger.account(table, name).counts, applications.final_list(table, name) is not None
+    return ApplicationSummary(
+        name,
+        succeeded,
+        len(requests) - succeeded,
+        counts.lost if has_list and not counts.unverified else None,
+        counts.duplicated if has_list else None,
+        [_describe(written, application, outage) for outage in rules.outages_of(written, application)],
+    )
+
+
+def _describe(table: Table, application: TestedApplication, outage: Outage) -> ApplicationOutage:
+    """Returns the verdict's record of an outage, with the cluster's recovery, the likely faults and the main error."""
+    since, until = outage.since, outage.until if outage.is_over else rules.observed_until(table, application)
+    recovered_at = cluster_recovered_at(table, since, until)
+    later = [request for request in outage.requests if request.invoke.time >= recovered_at]
+    is_failover = bool(failovers(table, since, until))
+    return ApplicationOutage(
+        since,
+        until,
+        outage.is_over,
+        recovered_at,
+        is_failover=is_failover,
+        faults=_causes(table, since, until),
+        error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
+        failed_share=failed_share(outage, recovered_at, until),
+        blocked_ns=0 if is_failover or recovered_at > since else _blocked_ns(table, application, since, until),
+    )
+
+
+def _blocked_ns(table: Table, application: TestedApplication, since: int, until: int) -> int:
+    """Returns for how long between two times a fault affected an application's route to the leader."""
+    leader = min(table.hosts("leads", since, until), default="")
+    return rules.route_affected(table, application, leader).recorded.within(since, until).length_ns
+
+
+def _causes(table: Table, since: int, until: int) -> tuple[str, ...]:
+    """Returns the ids of the faults that may have caused an outage, the most likely first.
+
+    They are the faults that were active when it began, or else the last fault that ended shortly before, if any.
+    """
+    faults = [fault for fault in table.faults if fault.since < until and not fault.had_no_effect]
+    # A fault can hit a request that was sent shortly before it.
+    active = [fault for fault in reversed(faults) if fault.since <= since + ROLE_LAG_NS and since < fault.until]
+    ended = [fault for fault in faults if 0 <= since - fault.until < table.run.convergence_ns]
+    ended.sort(key=lambda fault: fault.until)
+    return tuple(fault.name for fault in active or ended[-1:])

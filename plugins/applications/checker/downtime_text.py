@@ -1,0 +1,161 @@
+"""Puts an application's downtime and its counts into words, so that every output says the same.
+
+    api was down for 1 min 55 s in the worst failover: patroni recovered in 21.0 s; api needed another 1 min 34 s
+    api got 1,200 requests, of which 230 failed; 0 acknowledged writes lost, 2 duplicated
+
+`plugins.applications.checker.downtime` measures the outages. Nothing here changes a verdict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from onethrone.checker.model.results import format_duration, seconds
+from onethrone.checker.model.wording import describe_cluster
+from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
+from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS
+
+NAMED_MAX: Final = 2
+"""A headline counts the applications instead of naming them if there are more than this."""
+NO_OUTAGE: Final = f"under {seconds(OUTAGE_MIN_NS):g} s"
+"""The downtime of an application without any listed outage."""
+
+
+def longest(outages: Iterable[ApplicationOutage]) -> ApplicationOutage | None:
+    """Returns the longest outage, or None if there is none."""
+    return max(outages, key=lambda outage: outage.until - outage.since, default=None)
+
+
+def notable_outages(outages: Sequence[ApplicationOutage]) -> list[ApplicationOutage]:
+    """Returns the worst failover, followed by the longest other outage if that was noticeably longer.
+
+    The time in which a fault blocked the application's route does not count, because the schedule decides how long.
+    """
+    failover = longest(outage for outage in outages if outage.is_failover)
+    other = max((outage for outage in outages if not outage.is_failover), key=_unblocked_ns, default=None)
+    if failover and other and _unblocked_ns(other) - _unblocked_ns(failover) < OUTAGE_MIN_NS:
+        return [failover]
+    return [outage for outage in (failover, other) if outage]
+
+
+def _unblocked_ns(outage: ApplicationOutage) -> int:
+    """Returns the length of an outage without the time in which a fault blocked the application's route."""
+    return outage.until - outage.since - outage.blocked_ns
+
+
+def length(outage: ApplicationOutage) -> str:
+    """Formats an outage's length, such as "21.0 s", or "at least 21.0 s" if the run ended first."""
+    text = _format(outage.until - outage.since)
+    return text if outage.is_over else f"at least {text}"
+
+
+def shares_ns(outage: ApplicationOutage) -> tuple[int, int]:
+    """Returns how long the cluster took to recover, and how much longer the application took.
+
+    Both are rounded to tenths of a second, in such a way that they add up to the length that a reader sees.
+    """
+    cluster_ns, total_ns = _rounded(outage.cluster_recovered_at - outage.since), _rounded(outage.until - outage.since)
+    return cluster_ns, total_ns - cluster_ns
+
+
+def _rounded(time_ns: int) -> int:
+    """Rounds a duration to tenths of a second, as `format_duration` does."""
+    return (round(time_ns / 1e6) + 50) // 100 * 100_000_000
+
+
+def describe_outage(outage: ApplicationOutage, name: str) -> str:
+    """Returns a clause such as "api was down for 21.0 s", with "partly down" if some of its requests succeeded."""
+    return f"{name} was {'partly down' if outage.failed_share < 1 else 'down'} for {length(outage)}"
+
+
+def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
+    """Says how much of an outage was the cluster's, as in "etcd recovered in 2.0 s; api needed another 9.0 s"."""
+    # A name such as "the cluster of pg1 and pg2" would hide the numbers.
+    if not cluster or describe_cluster(cluster) != cluster:
+        cluster = "the cluster"
+    cluster_ns, own_ns = shares_ns(outage)
+    if outage.blocked_ns >= OUTAGE_MIN_NS:
+        start = f"{cluster} kept serving, but a fault disrupted the route to it for {_format(outage.blocked_ns)}"
+        return start if outage.is_over else f"{start}; {name} never recovered"
+    if outage.failed_share < 1 and own_ns:
+        start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
+        period = f"for {'another ' if cluster_ns else ''}{_format(own_ns)}"
+        ending = "" if outage.is_over else ", until the run ended"
+        return f"{start}; {name} failed {outage.failed_share:.0%} of its requests {period}{ending}"
+    if not cluster_ns:
+        start = f"{cluster} kept serving"
+        return start if outage.is_over else f"{start}; {name} never recovered"
+    start = f"{cluster} recovered in {_format(cluster_ns)}"
+    if own_ns:
+        later = f"was still down {_format(own_ns)} later, when the run ended"
+        return f"{start}; {name} {f'needed another {_format(own_ns)}' if outage.is_over else later}"
+    if outage.is_over:  # the cluster's own outage may have gone on, so its length is not known here
+        return f"{cluster} was unavailable too; {name} needed no extra time"
+    return f"{cluster} had not recovered either when the run ended"
+
+
+def describe_downtime(application: ApplicationSummary, cluster: str) -> list[str]:
+    """Returns a clause on each of an application's notable outages, or one clause that says that it had none.
+
+    If no request ever succeeded, the only clause says that instead.
+    """
+    name, clauses = application.name, []
+    for outage in notable_outages(application.outages):
+        when = "in the worst failover" if outage.is_failover else "without a failover"
+        clauses.append(f"{describe_outage(outage, name)} {when}: {describe_shares(outage, name, cluster)}")
+    if not application.succeeded:
+        return [f"no request to {name} succeeded"]
+    return clauses or [f"{name} was never down for {seconds(OUTAGE_MIN_NS):g} s or longer"]
+
+
+def describe_requests(application: ApplicationSummary) -> str:
+    """Returns a clause that counts an application's requests, and its lost and duplicated writes."""
+    sent = plural(application.succeeded + application.failed, "request")
+    start = f"{application.name} got {sent}, of which {application.failed:,} failed"
+    return f"{start}; {describe_writes(application.lost, application.duplicated)}"
+
+
+def describe_writes(lost: int | None, duplicated: int | None) -> str:
+    """Counts lost and duplicated writes in words. None means that they were not counted."""
+    if duplicated is None:
+        return "lost and duplicate writes were not counted"
+    if lost is None:
+        return f"{plural(duplicated, 'write')} duplicated; lost writes were not counted"
+    return f"{plural(lost, 'acknowledged write')} lost, {duplicated:,} duplicated"
+
+
+def sentences(applications: Sequence[ApplicationSummary], cluster: str) -> str:
+    """Returns sentences on the downtime and the requests of each application, or "" if the run has none."""
+    parts = []
+    for application in applications:
+        parts += [f"Downtime: {clause}." for clause in describe_downtime(application, cluster)]
+        parts.append(f"Requests: {describe_requests(application)}.")
+    return " ".join(parts)
+
+
+def passed_headline(applications: Sequence[ApplicationSummary], failover_count: int) -> str:
+    """Returns the headline of a run with applications that passed without warnings, without a period.
+
+    For example: "PASSED: api was down for at most 3.1 s in 4 failovers, and no write was lost or duplicated".
+    """
+    names = [application.name for application in applications]
+    subject = join_with_and(names) if len(names) <= NAMED_MAX else plural(len(names), "application")
+    notable = notable_outages([outage for application in applications for outage in application.outages])
+    headline = f"PASSED: {subject} {'was' if len(names) == 1 else 'were'} down for "
+    if not failover_count:
+        worst = longest(notable)
+        return f"{headline}{f'at most {length(worst)}' if worst else NO_OUTAGE}, but no failover was tested"
+    in_failovers = next((f"at most {length(outage)}" for outage in notable if outage.is_failover), NO_OUTAGE)
+    times = [f"{in_failovers} in {plural(failover_count, 'failover')}"]
+    times += [f"{length(outage)} without a failover" for outage in notable if not outage.is_failover]
+    headline += " and ".join(times)
+    if all(application.lost == application.duplicated == 0 for application in applications):
+        return f"{headline}, and no write was lost or duplicated"
+    return headline
+
+
+def _format(time_ns: int) -> str:
+    """Formats a duration in nanoseconds for people."""
+    return format_duration(seconds(time_ns))

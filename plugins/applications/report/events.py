@@ -1,0 +1,81 @@
+"""The source of the events for the user's applications: their outages, and the requests that prove a finding."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import islice
+
+from onethrone.checker.facts.clients import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE, OF_APPLICATIONS
+from onethrone.checker.history import Op
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.events.clients import describe_request, most_common_error
+from onethrone.harness.report.events.evidence import RunEvidence
+from onethrone.harness.report.events.interface import EventSource, RunEvent
+from onethrone.harness.report.events.window import SLACK_NS, outage_record
+from onethrone.harness.report.formatting import in_quotes
+from onethrone.harness.report.server_logs.logs import SCANNED_LINES_MAX
+from onethrone.plugins.applications.checker import downtime_text
+
+LATE_LOG_NS = 60_000_000_000
+"""How much later an application may still log something about a write, for example after a timeout."""
+
+
+def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
+    """Yields the events of an application's outage, or what it logged about the first write that a finding cites."""
+    run = evidence.timeline.run
+    if run is None or finding.application not in run.applications:
+        return
+    yield from _outage(evidence, finding)
+    if finding.since is None:
+        for write in [op for op in evidence.proof(finding) if op.f == APPLICATION_WRITE][:1]:
+            yield from islice(_mentions(evidence, run.applications[finding.application].host, write), 2)
+
+
+def _mentions(evidence: RunEvidence, host: str, write: Op) -> Iterator[RunEvent]:
+    """Yields the lines in an application's log that contain the value of a write."""
+    value = re.compile(rf"(?<![\d.:]){re.escape(str(write.value))}(?!\d)")
+    lines = evidence.logs.between(host, write.time - SLACK_NS, write.time + LATE_LOG_NS)
+    for line in islice(lines, SCANNED_LINES_MAX):
+        if value.search(line.message):
+            yield RunEvent(line.time, f"{write.via} logs {in_quotes(evidence.logs.cite(line).message)}", "log line")
+
+
+def _outage(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
+    """Yields the start, the most common error and the end of an outage. Yields nothing for other findings."""
+    name = finding.application
+    if finding.since is None or finding.until is None or "cluster_s" not in finding.numbers:
+        return
+    yield RunEvent(finding.since, f"the outage of {name} begins", "outage")
+    failed = [op for op in evidence.failed_requests if op.f in OF_APPLICATIONS and op.via == name]
+    yield from most_common_error(failed, finding)
+    ending = "works again" if "recovered_s" in finding.numbers else "has still not recovered"
+    yield RunEvent(finding.until, f"{name} {ending}", "outage")
+
+
+def worst_outage(verdict: Verdict) -> ViolationRecord | None:
+    """Returns the worst failover of any application, or else its longest outage. None if there was no outage."""
+    owners = {outage: application.name for application in verdict.applications for outage in application.outages}
+    if not owners:
+        return None
+    worst = downtime_text.notable_outages(list(owners))[0]
+    name = owners[worst]
+    shares = downtime_text.describe_shares(worst, name, verdict.cluster_under_test)
+    error = f". Its most common error was {in_quotes(worst.error)}" if worst.error else ""
+    record = outage_record(f"{downtime_text.describe_outage(worst, name)}: {shares}{error}", worst.since, worst.until)
+    record.application = name
+    record.numbers = {"cluster_s": downtime_text.shares_ns(worst)[0] / 1e9}
+    if worst.is_over:
+        record.numbers["recovered_s"] = (worst.until - worst.since) / 1e9
+    return record
+
+
+SOURCE = EventSource(
+    about=about,
+    clauses={
+        APPLICATION_WRITE: lambda op, timeline: describe_request(op, f"the write {op.value}", "acknowledges"),
+        APPLICATION_READ: lambda op, timeline: describe_request(op, "a request"),
+        APPLICATION_LIST: lambda op, timeline: describe_request(op, "the request for its list of values"),
+    },
+)

@@ -1,0 +1,1 @@
+"""What the controller does with applications during a run."""

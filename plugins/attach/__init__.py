@@ -1,0 +1,1 @@
+"""Tests servers that are already running."""

@@ -1,0 +1,170 @@
+"""Reads a file with Compose's own `config` command, so that anchors, includes, overrides and variables work as usual.
+
+`config` needs no container engine, and starts no provider. Its downloads (includes from Git and from registries) are
+turned off.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import resource
+import subprocess
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from onethrone.checker.text.plural import join_with_and
+from onethrone.harness import UsageError
+from onethrone.harness.systems import notation
+from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.masking import Mask
+from onethrone.plugins.compose import secrets
+from onethrone.plugins.images import tools
+from onethrone.plugins.kubernetes.systems import kubernetes_files
+
+DEADLINE_S = 60
+MEMORY_BYTES_MAX = 1 << 30
+"""The memory limit of each `config` process. Without it, an `env_file` of /dev/zero would use all memory."""
+_OVERRIDES = tuple(f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml"))
+_OFFLINE = {"COMPOSE_EXPERIMENTAL_GIT_REMOTE": "false", "COMPOSE_EXPERIMENTAL_OCI_REMOTE": "false"}
+_SETTABLE = re.compile(r"(?!(LD|DOCKER|COMPOSE|XDG|GCONV)_|(PATH|HOME|BASH_ENV)$)[A-Za-z_]\w*", re.ASCII)
+_UNSET = re.compile(r'The \\?"(\w+)\\?" variable is not set')
+
+
+class ComposeConfig(NamedTuple):
+    """A Compose file as parsed by `docker compose config`.
+
+    Attributes:
+        model: The whole project in its long form.  Each `$` in it is doubled.
+        written: The project before variables and `env_file` were substituted.
+        variables: The environment, with what `.env` adds.
+        notes: What Compose did that you might not expect.
+    """
+
+    model: dict[str, Any]
+    written: dict[str, Any]
+    variables: dict[str, str]
+    notes: list[str]
+
+
+def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
+    """Reads a Compose file as `docker compose up` would in its folder. Raises UsageError.
+
+    `path` must be absolute. `settings` are extra environment variables.
+    """
+    kubernetes_files.refuse(path)
+    for name, value in settings.items():
+        if not _SETTABLE.fullmatch(name) or "\0" in value or secrets.suggests_secret(name, value):
+            problem = (
+                f"{name!r} cannot be passed as a setting, because it may be a secret (and runs save their settings), "
+                "or may change how Compose behaves"
+            )
+            raise UsageError(problem, where=str(path), remedy="Set it in your environment, or in .env.")
+    try:
+        files.read(path, files.PLAN_BYTES_MAX)
+    except OSError as error:
+        raise UsageError(f"cannot read the file: {error.strerror}", where=str(path)) from None
+    overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
+    overrides = overrides[:1] if path.name in notation.COMPOSE_NAMES else []
+    tool = tools.command("docker-compose")
+    whole = [*tool, *(f"--file={file}" for file in (path, *overrides)), "config", "--format=json"]
+    # This command reads an empty project, so that we can mask the secrets even if Compose rejects the real one.
+    only_variables = [*tool, "--file=-", "--project-name=none", "config", "--environment"]
+    with ThreadPoolExecutor() as pool:
+        commands = (whole, [*whole, "--no-interpolate"], only_variables)
+        resolved, written, environment = pool.map(lambda command: _run(command, path, settings), commands)
+    variables = dict(re.findall(r"^(\w+)=(.*)", environment.stdout, re.MULTILINE)) | {**os.environ, **settings}
+    unset = sorted(set(_UNSET.findall(resolved.stderr)))
+    if resolved.returncode:
+        raise _error(path, resolved.stderr, variables, unset)
+    notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
+    notes += [f"the variable {name} is not set, so it defaults to an empty string" for name in unset]
+    notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
+    model = _with_binds(json.loads(resolved.stdout), path)
+    _drop_ignored_permissions(model)
+    return ComposeConfig(model, json.loads(written.stdout or "{}"), variables, notes)
+
+
+def _drop_ignored_permissions(model: dict[str, Any]) -> None:
+    """Removes the owner and mode from uses of file-based secrets and configs, as Compose ignores them."""
+    for key in ("secrets", "configs"):
+        from_files = [name for name, content in model.get(key, {}).items() if content.get("file")]
+        for service in model.get("services", {}).values():
+            for grant in service.get(key, ()):
+                if grant.get("source") in from_files:
+                    for permission in ("uid", "gid", "mode"):
+                        grant.pop(permission, None)
+
+
+def _with_binds(model: dict[str, Any], path: Path) -> dict[str, Any]:
+    """Turns named volumes that are bound to a project subfolder into bind mounts, in place. Returns `model`."""
+    folders = {}
+    for name, volume in [*model.get("volumes", {}).items()]:
+        options = (volume or {}).get("driver_opts", {})
+        folder = Path(os.path.normpath(path.parent / options.get("device", "")))
+        if "bind" in options.get("o", "").split(",") and path.parent in folder.parents and os.path.isdir(folder):
+            folders[name] = str(folder)
+            del model["volumes"][name]
+    for mount in (mount for one in model.get("services", {}).values() for mount in one.get("volumes", ())):
+        if mount.get("type") == "volume" and mount.get("source") in folders:
+            mount.update(type="bind", source=folders[mount["source"]])
+    return model
+
+
+def _run(command: list[str], path: Path, settings: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+    """Runs a Compose command in the folder of `path`, with a memory limit and an empty project on stdin.
+
+    Raises UsageError if the command times out.
+    """
+    pipe = subprocess.PIPE
+    with subprocess.Popen(
+        command,
+        cwd=path.parent,
+        env={**os.environ, **settings, **_OFFLINE, "PWD": str(path.parent)},
+        stdin=pipe,
+        stdout=pipe,
+        stderr=pipe,
+        errors="replace",
+    ) as process:
+        try:
+            with contextlib.suppress(OSError):  # it has ended, or has a lower limit
+                resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+            output, errors = process.communicate("services: {}", timeout=DEADLINE_S)
+        except subprocess.TimeoutExpired:
+            remedy = "Check that every file it refers to is a regular file."
+            raise UsageError(
+                f"Compose did not finish reading the file within {DEADLINE_S} s", where=str(path), remedy=remedy
+            ) from None
+        finally:
+            process.kill()
+    return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+
+def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[str]) -> UsageError:
+    """Returns the error for a file that Compose rejected, with any secrets in Compose's `output` masked."""
+    if "remote resource is disabled" in output:
+        problem = (
+            "`include` or `extends` refers to a Git repository or a registry, but Onethrone does not download "
+            "Compose files"
+        )
+        return UsageError(
+            problem, where=str(path), remedy="Download the file yourself, review it, and refer to it by its local path."
+        )
+    if "out of memory" in output or "cannot allocate memory" in output:
+        return UsageError(
+            "Compose ran out of memory: this file, or a file that it refers to, is too large", where=str(path)
+        )
+    text = "\n".join(line for line in output.splitlines() if line.strip() and " level=warning " not in line)
+    text = re.sub(r"(?s)(failed to (?:read|load) \S+: (?:line \d+: )?).*", r"\1not a valid NAME=VALUE line", text)
+    remedy = f"Set {join_with_and(unset)} in your environment or in .env." if unset else ""
+    if re.search(r"(?m):  additional properties .* not allowed", text):  # at the top level, as in Compose's version 1
+        remedy = "If these keys are services, indent them under a `services:` line."
+    if match := re.search(r"undefined (network|volume|secret|config) ", text):
+        remedy = f"Correct that name, or declare it under `{match[1]}s:` at the top level."
+    private = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, ())}
+    mask = Mask(text for texts in secrets.to_mask(private, {}, str(path)).values() for text in texts)
+    return UsageError(f"Compose rejected the file: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)

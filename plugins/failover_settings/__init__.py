@@ -1,0 +1,1 @@
+"""Checks that a primary's failover settings do what they promise."""

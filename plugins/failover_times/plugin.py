@@ -1,0 +1,19 @@
+"""Declares the plug-in `failover_times` (`onethrone.plugin`)."""
+
+from __future__ import annotations
+
+from onethrone.declarations.commands import Subcommand
+from onethrone.plugin import Plugin
+
+
+def _command() -> object:
+    from onethrone.plugins.failover_times.command import failover
+
+    return failover
+
+
+PLUGIN = Plugin(
+    name="failover_times",
+    summary="Measures how long failovers take.",
+    commands=(Subcommand("failover", "Measure how long failovers take.", "Test your system", _command),),
+)

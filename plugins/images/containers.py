@@ -1,0 +1,241 @@
+"""Describes a server that runs in a container. The fields have the names and meanings of Compose's keys.
+
+A `Container` is an image together with overrides. It runs inside a host and shares that host's network, so network
+faults work unchanged. A `Service` is a container with its DNS names and its startup dependencies.
+
+    Service(
+        name="etcd1",
+        container=Container(image="quay.io/coreos/etcd:v3.5.21", command=("etcd", "--name=etcd1")),
+        depends_on={"setup": "service_completed_successfully"},
+    )
+
+`container_on_host` runs the container on its host. Other commands on that host enter it with `exec_command`.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import itertools
+import json
+import os
+import stat
+import zlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any, Literal, NamedTuple
+
+from onethrone.harness.systems.packages import uploads
+from onethrone.plugins.images import container_on_host
+
+Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
+
+
+class VolumeFile(NamedTuple):
+    """A file in a volume, or a folder if `mode` says so. A UID or GID of -1 stands for the container's user."""
+
+    mode: int
+    content: bytes = b""
+    uid: int = -1
+    gid: int = -1
+
+
+@dataclass(frozen=True, kw_only=True)
+class Volume:
+    """A file or a folder that is mounted in a container.  It is always a copy, and lasts as long as the run.
+
+    Attributes:
+        target: Its absolute path in the container.
+        source: The absolute path on the controller of what it starts with.  Without one, it starts with what the image
+            has at `target`.
+        files: What it starts with, in place of `source`: by path, parents first.  "." is the volume itself.
+        name: Volumes with the same name are one folder, even on different hosts.  Empty for one that is not shared.
+        read_only: Whether the container cannot write to it.
+        tmpfs: Whether it is in memory, and empty after each start.
+        tmpfs_options: Mount options of that tmpfs, such as `size=8m` or `exec`.
+        nocopy: Whether it starts empty, instead of with what the image has at `target`.
+        host_path: Where its host keeps it, if not among the container's data: an absolute path, or one in the run's
+            folder.  If nothing is there yet, it is created like any other volume.
+    """
+
+    target: str
+    source: str = ""
+    files: Mapping[str, VolumeFile] = field(default_factory=dict)
+    name: str = ""
+    read_only: bool = False
+    tmpfs: bool = False
+    tmpfs_options: Sequence[str] = ()
+    nocopy: bool = False
+    host_path: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class HealthCheck:
+    """A command that runs in a container, and exits with 0 once the container is healthy.
+
+    Attributes:
+        test: The program and its arguments.  An empty list disables the image's own health check.
+        interval_s: Seconds between two checks.
+        timeout_s: Maximum seconds for one check.
+        retries: The number of failures in a row after which the container is unhealthy.
+        start_period_s: Seconds after the start in which a failure does not count.
+    """
+
+    test: Sequence[str]
+    interval_s: float = 30.0
+    timeout_s: float = 30.0
+    retries: int = 3
+    start_period_s: float = 0.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class Container:
+    """An image, and how to run it.  What is None or empty comes from the image.
+
+    Attributes:
+        image: A reference as Docker takes it, or the absolute path of an archive.
+        build: The command with which the user makes the image, if no registry has it.
+        entrypoint: Replaces the image's entrypoint, and drops the image's command.
+        command: Replaces the image's command.
+        environment: Variables to add to the image's.
+        user: A name or a number, perhaps with `:GROUP`.
+        group_add: More groups of that user, by name or number.
+        cap_add: Capabilities to add, such as `IPC_LOCK`.  Only `container_on_host.ALLOWED_CAPABILITIES` are granted.
+        cap_drop: Capabilities to remove from the default set, or `ALL`.
+        no_new_privileges: Whether setuid programs gain no privileges.
+        read_only: Whether its root file system is read-only.
+        shm_size: The size of /dev/shm in bytes.  Default: 64 MB.
+        sysctls: Kernel settings of the network.  Its host gets them, so they apply only in a lab.
+        init: The path on the controller of a static program such as `docker-init`, which becomes process 1.
+        working_dir: An absolute path in the container.
+        hostname: What `hostname` prints in it.  Default: the name of its host.
+        domainname: What `hostname -f` adds to that name.
+        extra_hosts: More lines for its /etc/hosts, each a name and an address.
+        qualified_names: Its DNS names of the form `NAME.NETWORK`.
+        addresses: Its static IPv4 addresses.  Its host gets them, so they need a lab that is made for the run.
+        networks: The networks that it is on, each with its static IPv4 address there, or with "".
+        volumes: What is mounted in it.
+        healthcheck: Replaces the image's.
+        ulimits: The soft and the hard limit, by a name such as `nofile`.
+        stop_signal: The signal that asks it to exit, such as `SIGINT`.
+        name: The name of the image among the server's programs.
+    """
+
+    image: str
+    build: str = ""
+    entrypoint: Sequence[str] | None = None
+    command: Sequence[str] | None = None
+    environment: Mapping[str, str] = field(default_factory=dict)
+    user: str = ""
+    group_add: Sequence[str] = ()
+    cap_add: Sequence[str] = ()
+    cap_drop: Sequence[str] = ()
+    no_new_privileges: bool = False
+    read_only: bool = False
+    shm_size: int = 0
+    sysctls: Mapping[str, str] = field(default_factory=dict)
+    init: str = ""
+    working_dir: str = ""
+    hostname: str = ""
+    domainname: str = ""
+    extra_hosts: Sequence[tuple[str, str]] = ()
+    qualified_names: Sequence[str] = ()
+    addresses: Sequence[str] = ()
+    networks: Mapping[str, str] = field(default_factory=dict)
+    volumes: Sequence[Volume] = ()
+    healthcheck: HealthCheck | None = None
+    ulimits: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    stop_signal: str = ""
+    name: str = "image"
+
+    def uploads(self) -> dict[str, str]:
+        """Returns the local paths to upload for the volumes, by the name that each gets among the server's programs."""
+        return {_upload_name(volume): volume.source for volume in self._mounts() if os.path.exists(volume.source)}
+
+    def _mounts(self) -> list[Volume]:
+        """Returns the volumes, plus a read-only mount of the `init` program if there is one."""
+        if self.init:
+            return [*self.volumes, Volume(target=container_on_host.INIT, source=self.init, read_only=True)]
+        return list(self.volumes)
+
+    def files(self, environment: Mapping[str, str]) -> dict[str, Callable[[], bytes]]:
+        """Returns the launcher and its configuration, as `ServerSpec.files`. `environment` has extra variables."""
+        return {
+            container_on_host.PROGRAM: Path(container_on_host.__file__).read_bytes,
+            container_on_host.CONFIGURATION: lambda: json.dumps(self._configuration(environment)).encode(),
+        }
+
+    def _configuration(self, environment: Mapping[str, str]) -> dict[str, Any]:
+        """Returns the content of container.json, with these extra environment variables."""
+        volumes = [asdict(volume) | _origin(volume) for volume in self._mounts()]
+        return asdict(self) | {"environment": {**self.environment, **environment}, "volumes": volumes}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Service:
+    """One service of a Compose file.  It gets a host of its own.
+
+    Attributes:
+        name: Its key in the file.  Other services can look it up.
+        container: What it runs.
+        aliases: Its other names: `container_name`, `hostname`, and the aliases of its networks.
+        ports: The container's ports that the file publishes or exposes.  None of them is published in a lab.
+        published_ports: Those of `ports` that the file publishes.
+        port_mapping: Maps each port that Compose would publish on the user's machine to the container's port.
+        depends_on: What has to be true of other services before it first starts.
+        restart: Compose's policy: `no`, `always`, `on-failure`, `on-failure:COUNT` or `unless-stopped`.
+        built_from: The same for all services whose images are built from one Dockerfile.  Empty without a `build`.
+    """
+
+    name: str
+    container: Container
+    aliases: Sequence[str] = ()
+    ports: Sequence[int] = ()
+    published_ports: Sequence[int] = ()
+    port_mapping: Mapping[int, int] = field(default_factory=dict)
+    depends_on: Mapping[str, Condition] = field(default_factory=dict)
+    restart: str = "no"
+    built_from: str = ""
+
+
+def exec_command(directory: str, argv: Sequence[str]) -> list[str]:
+    """Returns the command that runs `argv` in a server's container, like `docker exec`. Run it as root on the host.
+
+    The program gets the server's user, environment and working directory. Its standard streams and exit status are
+    passed through; the status is 125 if the container is not running. Killing the command kills the program, and faults
+    affect neither.
+
+    Args:
+        directory: The `Node.directory` of the server.
+        argv: A program of the image, and its arguments.
+    """
+    return [*container_on_host.launcher(directory, "exec"), *argv]
+
+
+def _upload_name(volume: Volume) -> str:
+    """Returns the name of the volume's source among the server's programs. It is derived from the source's path."""
+    return f"volume-{zlib.crc32(os.fsencode(volume.source)):08x}"
+
+
+def _origin(volume: Volume) -> dict[str, Any]:
+    """Returns the keys of container.json that give a volume's initial content. Raises UsageError.
+
+    An upload loses its modes and owners, so any unusual ones are listed separately under `attributes`.
+    """
+    if volume.files:
+        contents = {name: base64.b64encode(file.content).decode() for name, file in volume.files.items()}
+        folders = {name: None for name, file in volume.files.items() if stat.S_ISDIR(file.mode)}
+        modes = {name: (file.mode & 0o777, file.uid, file.gid) for name, file in volume.files.items()}
+        return {"files": contents | folders, "attributes": modes}
+    if not os.path.exists(volume.source):  # Docker makes an empty folder of a source that is missing
+        return {"attributes": {}} if volume.source else {}
+    source, attributes = Path(volume.source), {}
+    with contextlib.suppress(OSError):  # the upload reports unreadable files
+        for path in itertools.chain([source], uploads.contents(source) if source.is_dir() else ()):
+            status = source.stat() if path is source else path.lstat()
+            mode, is_ours = status.st_mode & 0o777, status.st_uid == os.geteuid()
+            if path is source or not (stat.S_ISLNK(status.st_mode) or (is_ours and mode in (0o644, 0o755))):
+                owner = (-1, -1) if is_ours else (status.st_uid, status.st_gid)
+                attributes[str(path.relative_to(source))] = (mode, *owner)
+    return {"upload": _upload_name(volume), "attributes": attributes}

@@ -1,0 +1,1 @@
+"""Recognizes the bugs that Onethrone has already found."""

@@ -1,0 +1,541 @@
+"""The signature of each known bug: the evidence that ties one violation to that bug's mechanism.
+
+A user who reads "known bug" stops looking, so a signature has to be specific.  It is not enough that the impact and the
+bug's trigger are somewhere in the same run.  They must concern the same server and epoch, in the right order.
+For example, a lost write is ZooKeeper's stale-zxid bug only in a run like this:
+
+    n2 acknowledges the write in epoch 2, while n3 is down
+    n3 stores epoch 3 while it synchronizes with n1, and n1 dies before that is finished
+    n3 wins against n2 because of that epoch, although n2 has the higher zxid
+    the write is gone from the whole cluster
+
+Most functions here take one violation, and return True if the bug explains it. The functions without a violation detect
+a bug that shows only in logged errors. If part of the evidence is missing from the history, the result is False.
+docs/findings.md describes each bug.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from itertools import pairwise, permutations
+from typing import Any, NamedTuple
+
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.results.timeline.leaders import Leadership
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
+from onethrone.plugins.leases.timeline import LeaseLeadership
+
+SLACK_NS = 10**9
+"""Two events that are this close may have happened in either order."""
+LONG_PARTITION_NS = 10 * 10**9
+"""After this long without an answer, TCP's next retry may be as far away again."""
+JUST_AFTER_NS = 3 * 10**9
+"""Maximum time between the end of a partition and the start of a wait that it has caused."""
+JOURNAL_COMMIT_NS = 5 * 10**9
+"""ext4 makes a rename durable within this time, even if nobody syncs the directory."""
+
+_EOF_AT_STARTUP = "EOFException in loading the database"
+_TWO_LEADERS = ("two-leaders", "epoch-reused")
+
+
+class SignatureEvidence(NamedTuple):
+    """The verdict and the timeline of one run, in which signatures look for evidence."""
+
+    verdict: Verdict
+    timeline: Timeline
+
+    @property
+    def faults(self) -> list[InjectedFault]:
+        """The faults that may have taken effect."""
+        return [fault for fault in self.timeline.faults.values() if fault.happened]
+
+    @property
+    def lease_ns(self) -> int:
+        """The duration of the lease, or 0 if the system has no lease."""
+        return self.timeline.lease.duration_ns if self.timeline.lease else 0
+
+    def violations(self, *codes: str) -> list[ViolationRecord]:
+        """Returns the violations that have one of these codes."""
+        return [violation for violation in self.verdict.violations if violation.code in codes]
+
+    def faults_during(self, since: int, until: int) -> list[InjectedFault]:
+        """Returns the faults that may have been active at some moment between these times, in nanoseconds."""
+        return [fault for fault in self.faults if fault.since <= until and self.timeline.until(fault) >= since]
+
+    def states(self, host: str) -> list[ServerTransition]:
+        """Returns a server's state transitions, oldest first."""
+        return self.timeline.transitions.get(host, [])
+
+    def lost_write_times(self, violation: ViolationRecord) -> list[int]:
+        """Returns when the writes of a `lost-write` violation were acknowledged. Empty for any other violation.
+
+        A violation names only the first few of its lost writes.
+        """
+        is_own_loss = (violation.guarantee, violation.code) == ("durability", "lost-write")
+        return self.timeline.acknowledged_at(violation.ops) if is_own_loss else []
+
+
+def _separates(fault: InjectedFault, one: str, other: str) -> bool:
+    """Returns True if the fault affects the link between the two hosts, in either direction."""
+    return one in fault.links.get(other, ()) or other in fault.links.get(one, ())
+
+
+def _host_evidence(evidence: dict[str, Any], host: str) -> dict[str, Any]:
+    """Returns the part of a fault's evidence that this host recorded, or {} if there is none."""
+    own = evidence.get(host)
+    return own if isinstance(own, dict) else {}
+
+
+# ---- ZooKeeper and etcd ----------------------------------------------------------------------------------------------
+
+
+def stale_follower_wins(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the writes were lost because a server without them won with the epoch of an unfinished sync."""
+    acknowledged = run.lost_write_times(violation)
+    if not acknowledged or violation.numbers.get("diverged"):
+        return False  # if only some servers lack the writes, no leader has truncated them
+    for leadership in run.timeline.leaderships:
+        states = [state for state in run.states(leadership.host) if state.time <= leadership.elected]
+        sync = _unfinished_sync(states)
+        if sync is None or not _beat_a_longer_log(states[-1], leadership, run):
+            continue
+        # The winner's log ends in this epoch, so it has every write of the epochs before.
+        last_epoch = (states[-1].last_zxid or 0) >> 32
+        began = min((own.since for own in run.timeline.leaderships if (own.epoch or 0) >= last_epoch), default=0)
+        if began <= min(acknowledged) and max(acknowledged) <= sync.time + SLACK_NS:
+            return True
+    return False
+
+
+def _unfinished_sync(states: list[ServerTransition]) -> ServerTransition | None:
+    """Returns the state in which a follower stored its current epoch while synchronizing.
+
+    Returns None if there is no such state, or if the server has served clients since.
+    """
+    for state in reversed(states):
+        if state.phase == "broadcast":
+            return None
+        is_synchronizing = state.role == "FOLLOWING" and state.phase == "synchronization"
+        if is_synchronizing and state.epoch is not None and state.epoch == states[-1].current_epoch:
+            return state
+    return None
+
+
+def _beat_a_longer_log(winner: ServerTransition, leadership: Leadership, run: SignatureEvidence) -> bool:
+    """Returns True if a server with a higher zxid but a lower epoch than the winner's followed the winner."""
+    if winner.last_zxid is None or winner.current_epoch is None:
+        return False
+    return any(
+        state.role == "FOLLOWING"
+        and state.epoch == leadership.epoch
+        and (state.last_zxid or 0) > winner.last_zxid
+        and state.current_epoch is not None
+        and state.current_epoch < winner.current_epoch
+        for states in run.timeline.transitions.values()
+        for state in states
+    )
+
+
+def power_cut_undoes_accepted_epoch(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the violation concerns a newly accepted epoch that a server forgot in a power cut."""
+    epoch = violation.numbers.get("previous_epoch", violation.numbers.get("epoch"))
+    for power_cut in run.faults:
+        if power_cut.type != "power-cut" or power_cut.took_effect > violation.time:
+            continue
+        for host in power_cut.takes_down:
+            if epoch is None or _undone_epoch(power_cut, host, run) != epoch:
+                continue
+            if violation.code in _TWO_LEADERS:
+                return True  # the server may only have acknowledged both of them
+            if violation.code in ("epoch-not-stored", "epoch-decreased", "double-vote") and host in violation.servers:
+                return True
+    return False
+
+
+def _undone_epoch(power_cut: InjectedFault, host: str, run: SignatureEvidence) -> int | None:
+    """Returns the epoch that the server accepted just before the power cut, if the file acceptedEpoch may have lost it.
+
+    Returns None otherwise.
+    """
+    if not _may_have_lost_data(power_cut, host, "*acceptedEpoch"):
+        return None
+    accepted_at: dict[int, int] = {}
+    for state in run.states(host):
+        if state.time > (power_cut.started or power_cut.took_effect):
+            break
+        if state.role == "starting":
+            accepted_at.clear()  # an earlier power cut may have undone the same epoch
+        elif epoch := state.epoch or state.accepted_epoch:
+            accepted_at.setdefault(epoch, state.time)
+    newest = max(accepted_at, default=None)
+    if newest is None or power_cut.took_effect - accepted_at[newest] > JOURNAL_COMMIT_NS + SLACK_NS:
+        return None
+    return newest
+
+
+def _may_have_lost_data(power_cut: InjectedFault, host: str, pattern: str) -> bool:
+    """Returns True if the power cut may have discarded data in a file whose path matches this glob pattern."""
+    evidence = _host_evidence(power_cut.evidence, host)
+    files, count = evidence.get("files"), evidence.get("lost_files")
+    if not isinstance(files, list):
+        return False
+    is_list_truncated = isinstance(count, int) and count > len(files)  # it has only the largest losses
+    return is_list_truncated or any(fnmatchcase(str(name), pattern) for name in files)
+
+
+def power_cut_leaves_empty_log(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the violation is about a server that cannot start since a power cut emptied a transaction log."""
+    return violation.code == "cannot-start" and violation.servers[0] in _servers_with_empty_log(run)
+
+
+def fails_on_empty_log(run: SignatureEvidence) -> bool:
+    """Returns True if some server has not been able to start since a power cut emptied its transaction log."""
+    return bool(_servers_with_empty_log(run))
+
+
+def _servers_with_empty_log(run: SignatureEvidence) -> set[str]:
+    """Returns the servers that lost log data in a power cut, never rejoined, and hit the end of a file at startup."""
+    errors = [error for error in run.verdict.reported_errors if error.signature == _EOF_AT_STARTUP]
+    unable_to_load = {host for error in errors for host in error.hosts}
+    # A fault that truncates a file causes the same error.
+    unable_to_load -= {host for fault in run.faults for effect in fault.effects for host in effect.get("data", ())}
+    servers = set()
+    for power_cut in run.faults:
+        if power_cut.type != "power-cut":
+            continue
+        cut_at = power_cut.started or power_cut.took_effect
+        for host in unable_to_load.intersection(power_cut.takes_down):
+            has_rejoined = any(state.time > cut_at and state.phase == "broadcast" for state in run.states(host))
+            if not has_rejoined and _may_have_lost_data(power_cut, host, "*/log.*"):
+                servers.add(host)
+    return servers
+
+
+def waits_for_tcp_retry(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if an election after a long partition was late, but on time when counted from TCP's retry."""
+    is_late = violation.code in ("no-leader", "not-following") and "recovered_s" in violation.numbers
+    if not is_late or violation.since is None:
+        return False
+    for fault in run.faults:
+        healed = run.timeline.until(fault)
+        if healed - fault.since < LONG_PARTITION_NS or abs(violation.since - healed) > JUST_AFTER_NS:
+            continue
+        hosts = [*violation.servers, violation.leader] if violation.leader else violation.servers
+        backoff_s = max((_backoff_s(fault, host) for host in hosts), default=0)
+        latest_s = healed / 1e9 + backoff_s + violation.numbers.get("deadline_s", 0)
+        if backoff_s > 0 and violation.numbers["recovered_s"] <= latest_s:
+            return True
+    return False
+
+
+def _backoff_s(fault: InjectedFault, host: str) -> float:
+    """Returns the longest time in seconds that one of the host's connections still had to wait for a TCP retry.
+
+    This is measured when the fault ended, and is 0 if the host recorded nothing.
+    """
+    silent_ms = _host_evidence(fault.stop_evidence, host).get("silent_ms")
+    waits_ms = silent_ms.values() if isinstance(silent_ms, dict) else ()
+    return max((wait_ms / 1000 for wait_ms in waits_ms if isinstance(wait_ms, int)), default=0)
+
+
+def logs_out_of_order(run: SignatureEvidence) -> bool:
+    """Returns True if a server's sync failed with a NullPointerException, and it then wrote its log out of order."""
+    errors = run.verdict.reported_errors
+    return any(
+        disorder.hosts[0] in failure.hosts and failure.time <= disorder.time
+        for failure in errors
+        if failure.signature == "NullPointerException in Learner.syncWithLeader"
+        for disorder in errors
+        if "out of order" in disorder.signature
+    )
+
+
+# ---- NATS ------------------------------------------------------------------------------------------------------------
+
+
+def _is_same_term(one: ViolationRecord, other: ViolationRecord) -> bool:
+    """Returns True if both violations concern the same term of the same group."""
+    return one.group == other.group and one.numbers.get("epoch") == other.numbers.get("epoch")
+
+
+def clears_vote_at_step_down(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server kept its term but lost its vote, after the leader of that term had stepped down."""
+    if violation.code not in ("vote-forgotten", "vote-not-stored", "double-vote"):
+        return False
+    if run.violations("epoch-decreased", "epoch-not-stored"):
+        return False  # releases that write an earlier term over a later one lose votes too, which is another bug
+    for leadership in run.timeline.leaderships_of(violation.group):
+        end = leadership.ended_by
+        if leadership.epoch != violation.numbers.get("epoch") or end is None or end.time > violation.time + SLACK_NS:
+            continue
+        was_killed = end.role == "down" and any(
+            leadership.host in fault.takes_down and fault.type not in ("stop", "rolling-restart")
+            for fault in run.faults_during(end.time, end.time)
+        )
+        lost_unsynced_data = any(
+            fault.type == "power-cut" and set(fault.takes_down) & set(violation.servers)
+            for fault in run.faults_during(leadership.elected, violation.time)
+        )
+        if not (was_killed or lost_unsynced_data):
+            return True
+    return False
+
+
+def votes_before_storing(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the violation arose because a server died before storing its vote, and then voted again."""
+    for unstored in run.violations("vote-not-stored"):
+        votes_again = any(
+            _is_same_term(unstored, double) and double.servers == unstored.servers and double.time >= unstored.time
+            for double in run.violations("double-vote")
+        )
+        if not votes_again or violation.group != unstored.group:
+            continue
+        epoch = violation.numbers.get("previous_epoch", violation.numbers.get("epoch"))
+        if epoch != unstored.numbers.get("epoch"):
+            continue
+        if violation.code == "two-leaders":
+            return True
+        own_codes = ("vote-not-stored", "double-vote", "epoch-not-stored", "epoch-decreased")
+        if violation.code in own_codes and violation.servers == unstored.servers:
+            return True
+    return False
+
+
+# ---- pysyncobj -------------------------------------------------------------------------------------------------------
+
+
+def forgets_term_at_restart(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server restarted with an earlier term, and the violation follows from that."""
+    for decrease in run.violations("epoch-decreased"):
+        if not _spans_a_restart(decrease, run) or decrease.time > violation.time:
+            continue
+        if violation == decrease:
+            return True
+        forgotten = decrease.numbers.get("previous_epoch", 0)
+        is_forgotten_term = violation.numbers.get("epoch", forgotten + 1) <= forgotten
+        if violation.code in _TWO_LEADERS and is_forgotten_term:
+            return True
+        is_own_vote = violation.code in ("vote-forgotten", "double-vote") and violation.servers == decrease.servers
+        if is_own_vote and is_forgotten_term:
+            return True
+        # A leader of a term that was already used may overwrite earlier writes, or lose its own.
+        acknowledged = run.lost_write_times(violation)
+        reused = (own for own in run.timeline.leaderships if own.since >= decrease.time - SLACK_NS)
+        ends = [run.timeline.until(own) for own in reused if own.epoch is not None and own.epoch <= forgotten]
+        if acknowledged and ends and min(acknowledged) <= max(ends) + SLACK_NS:
+            return True
+    return False
+
+
+def _spans_a_restart(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if one of the violation's servers restarted between the violation's first and last op."""
+    starts = [state.op for host in violation.servers for state in run.states(host) if state.role == "starting"]
+    return any(min(violation.ops) < start <= max(violation.ops) for start in starts)
+
+
+def joiner_counts_itself_twice(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if no leader was elected by a bare majority of joined servers, which count themselves twice."""
+    if violation.code != "no-leader" or violation.since is None:
+        return False
+    joined = {
+        change.step.host
+        for change in run.timeline.membership_history.changes.values()
+        if change.step.action == "add-voter" and change.has_happened and change.requested <= violation.since
+    }
+    voters = run.timeline.voters_at(violation.time)
+    return set(violation.servers) <= joined and 2 * len(violation.servers) <= len(voters) + 1
+
+
+def removes_two_at_once(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a partitioned leader removed two servers at once, and writes from that time were lost."""
+    acknowledged = run.lost_write_times(violation)
+    changes = run.timeline.membership_history.changes.values()
+    removals = [change for change in changes if change.step.action == "remove" and change.outcome != "fail"]
+    if not acknowledged:
+        return False
+    for first, second in pairwise(removals):
+        if first.decided is not None and first.decided <= second.requested:
+            continue
+        at, removed = second.requested, (first.step.host, second.step.host)
+        leaders = [own.host for own in run.timeline.leaderships if own.since <= at <= run.timeline.until(own)]
+        for partition in run.faults_during(at, at):
+            is_isolated = any(all(_separates(partition, leader, host) for host in removed) for leader in leaders)
+            if (
+                is_isolated
+                and partition.since - SLACK_NS <= min(acknowledged) <= run.timeline.until(partition) + SLACK_NS
+            ):
+                return True
+    return False
+
+
+# ---- Nomad -----------------------------------------------------------------------------------------------------------
+
+
+def leads_after_stuck_handover(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a leader accepted no writes after its process had lost an earlier term during a handover."""
+    if violation.code != "not-serving":
+        return False
+    for new in run.timeline.leaderships:
+        if not new.since <= violation.time <= run.timeline.until(new):
+            continue
+        if run.timeline.has_acknowledged_between(new.since + SLACK_NS, violation.time):
+            continue
+        if any(new.host in fault.affected("disk") for fault in run.faults_during(new.since, violation.time)):
+            continue  # a leader whose disk hangs takes no writes either
+        for old in run.timeline.leaderships:
+            if old.host != new.host or old.since >= new.since or not _had_stuck_handover(old, run):
+                continue
+            # The flag that refuses the writes is only in memory.
+            if all(state.is_report for state in run.timeline.between(new.host, old.since, new.since)):
+                return True
+    return False
+
+
+def _had_stuck_handover(leadership: Leadership, run: SignatureEvidence) -> bool:
+    """Returns True if the leader was asked more than once to step down during a network fault, an outage or a pause."""
+    faults = run.faults_during(leadership.since, run.timeline.until(leadership))
+    requests = [fault for fault in faults if fault.type == "step-down" and leadership.host in fault.hosts]
+    return len(requests) > 1 and any(
+        fault.links or fault.takes_down or fault.affected("paused")
+        for fault in run.faults_during(requests[0].since, requests[-1].since)
+    )
+
+
+# ---- libraries for leases --------------------------------------------------------------------------------------------
+
+
+def _isolates(fault: InjectedFault, host: str, run: SignatureEvidence) -> bool:
+    """Returns True if the fault separates the candidate on `host` from every server of the lock service."""
+    return all(_separates(fault, host, store) for store in run.timeline.voters)
+
+
+def _older_leadership(violation: ViolationRecord, run: SignatureEvidence) -> LeaseLeadership | None:
+    """Returns the leadership that should have ended in an unexplained overlap, or None for other violations."""
+    if violation.code != "overlap" or violation.explained_by or violation.since is None:
+        return None
+    older = next((host for host in violation.servers if host != violation.leader), "")
+    earlier = [own for own in run.timeline.lease_leaderships.of(older) if own.since <= violation.since]
+    return earlier[-1] if earlier else None
+
+
+def _faults_that_isolate(
+    leadership: LeaseLeadership, fault_type: str, run: SignatureEvidence
+) -> Iterator[InjectedFault]:
+    """Yields the faults of this type that isolated the leader from the lock service after its leadership began."""
+    for fault in run.faults:
+        if fault.type == fault_type and fault.since >= leadership.since and _isolates(fault, leadership.host, run):
+            yield fault
+
+
+def _stopped_by_itself(leadership: LeaseLeadership, run: SignatureEvidence) -> bool:
+    """Returns True if the leader stopped working by itself, and not because of a fault or the end of the run."""
+    if leadership.until >= run.timeline.shutdown - SLACK_NS:
+        return False
+    return not any(
+        leadership.host in (*fault.takes_down, *fault.affected("paused"))
+        for fault in run.faults
+        if abs(fault.took_effect - leadership.until) <= SLACK_NS
+    )
+
+
+def waits_for_answer_past_deadline(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the old leader worked throughout a partition, and stopped once its pending request was answered.
+
+    A candidate that never stops does not listen to its library at all, which is another bug.
+    """
+    old = _older_leadership(violation, run)
+    if old is None or not _stopped_by_itself(old, run):
+        return False
+    for partition in _faults_that_isolate(old, "partition", run):
+        healed = partition.stop_requested
+        if healed is None or not partition.since <= (violation.since or 0) <= healed:
+            continue
+        longest_backoff_ns = healed - partition.since
+        if healed - SLACK_NS <= old.until <= healed + longest_backoff_ns + run.lease_ns:
+            return True
+    return False
+
+
+def works_on_after_refusal(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the old leader kept working after its connections were refused and its lease expired."""
+    old = _older_leadership(violation, run)
+    if old is None or _stopped_by_itself(old, run):
+        return False
+    # The lease expires, and another candidate then needs up to one more to notice.
+    return any(
+        0 <= (violation.since or 0) - partition.since <= 2 * run.lease_ns
+        for partition in _faults_that_isolate(old, "refuse", run)
+    )
+
+
+def renews_expired_lock(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a candidate took over from a paused leader, which then resumed work and never noticed."""
+    if violation.code != "overlap" or violation.explained_by or violation.since is None or len(violation.servers) != 2:
+        return False
+    leaderships = run.timeline.lease_leaderships
+    for pause in run.faults_during(violation.since - SLACK_NS, violation.since):
+        resumed = run.timeline.until(pause) + SLACK_NS
+        for paused, successor in permutations(violation.servers):
+            # The pause may split its work into two leaderships.
+            own = [one for one in leaderships.of(paused) if one.since <= resumed]
+            was_leader = any(one.since <= pause.since <= one.until + SLACK_NS for one in own)
+            took_over = any(pause.since <= one.since <= resumed for one in leaderships.of(successor))
+            if paused in pause.affected("paused") and was_leader and took_over and not _stopped_by_itself(own[-1], run):
+                return True
+    return False
+
+
+def expired_waiter_wins(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if two leaders shared a token, and one had been isolated while waiting until its lease expired."""
+    if violation.code != "token-reused" or len(violation.servers) < 2:
+        return False
+    for host in violation.servers:
+        leaderships = [own for own in run.timeline.lease_leaderships.of(host) if own.since <= violation.time]
+        for partition in run.faults:
+            # A lease is renewed when a third of it is over, so a partition of half its length may be enough.
+            is_long = 2 * (run.timeline.until(partition) - partition.since) >= run.lease_ns
+            if not (is_long and partition.since < violation.time and _isolates(partition, host, run)):
+                continue
+            # It must still be the same wait: a process that has led or restarted since has a new lease.
+            has_led = any(own.until >= partition.since for own in leaderships[:-1])
+            was_waiting = bool(leaderships) and leaderships[-1].since > partition.since and not has_led
+            has_restarted = bool(run.timeline.between(host, partition.since, violation.time))
+            if was_waiting and not has_restarted:
+                return True
+    return False
+
+
+def _revoked_leaderships(run: SignatureEvidence) -> Iterator[LeaseLeadership]:
+    """Yields the leaderships that lasted through a long disk hang on etcd's leader, and ended right after it."""
+    hosts_with_errors = {host for error in run.verdict.reported_errors for host in error.hosts}
+    for hang in run.faults:
+        ended = run.timeline.until(hang)
+        was_replaced = any(
+            own.host in hang.affected("disk") and own.since <= hang.since <= run.timeline.until(own) <= ended + SLACK_NS
+            for own in run.timeline.leaderships
+        )
+        if hang.type != "disk-slow" or ended - hang.since <= run.lease_ns or not was_replaced:
+            continue
+        for own in run.timeline.lease_leaderships.all:
+            ends_with_hang = own.since <= hang.since and -SLACK_NS <= own.until - ended <= run.lease_ns
+            is_only_fault = run.faults_during(hang.since, own.until + SLACK_NS) == [hang]
+            if ends_with_hang and is_only_fault and own.host in hosts_with_errors and _stopped_by_itself(own, run):
+                yield own
+
+
+def revokes_leases_after_hang(run: SignatureEvidence) -> bool:
+    """Returns True if a candidate lost a properly renewed lease when a hung fsync in etcd's old leader ended."""
+    return any(_revoked_leaderships(run))
+
+
+def overlaps_after_revocation(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a new leader started before the old one could notice that a hung etcd revoked its lease."""
+    return any(
+        violation.guarantee in ("mutual-exclusion", "lease-expiry")
+        and own.host in violation.servers
+        and abs(violation.time - own.until) <= run.lease_ns
+        for own in _revoked_leaderships(run)
+    )

@@ -1,0 +1,245 @@
+"""The bugs of docs/findings.md, and how to recognize each of them in a run.
+
+A run matches a finding if it tested that system, in a release that may have the bug, and the bug's signature explains
+the worst violation of some guarantee (`finding_signatures`). Lost writes alone could be caused by any bug. A few bugs
+violate no guarantee, and show only in the errors that the servers log. Even a match is not proof, and reports say so.
+
+In a lease-based election, the bug is in a library that the candidates use, or in the lock service.
+
+>>> [finding.fixed_in for finding in FINDINGS if finding.system == "pysyncobj"]
+[('0.3.16',), ('0.3.8',), ()]
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import NamedTuple
+
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.known_bugs import finding_signatures as signatures
+from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
+
+
+class KnownBug(NamedTuple):
+    """A bug that Onethrone has found in another project."""
+
+    system: str
+    """The system under test. With a lease, the candidates' library, or their lock service as in `etcd-server`."""
+    title: str
+    """Its heading in docs/findings.md."""
+    explains: Callable[[ViolationRecord, SignatureEvidence], bool] | None
+    """Tests whether a violation has this bug's signature. None if the bug is not known to violate a guarantee."""
+    fixed_in: tuple[str, ...] = ()
+    """The first release with the fix on each branch, oldest first.  Empty if we know of none."""
+    url: str = ""
+    """The project's own issue or fix."""
+    store: str = ""
+    """The lock service that the library talks to. Empty for a system without a lease."""
+    unless: str = ""
+    """A mistake in the user's program that has the same symptom."""
+    since: str = ""
+    """The first release with the bug; empty if we know of none without it."""
+    not_seen_from: str = ""
+    """The first release in which we could not reproduce the bug, if we know of no fix. From there on, it never matches.
+    """
+    in_errors: Callable[[SignatureEvidence], bool] | None = None
+    """Tests whether the bug shows in the logged errors of a run that violated no guarantee."""
+
+    def version_in(self, timeline: Timeline) -> str:
+        """Returns the release of the affected system or library that a run tested, or "" if that is unknown."""
+        return _libraries(timeline).get(self.system, "") if self.store else timeline.version
+
+    @property
+    def page(self) -> str:
+        """The link to the bug's section in docs/findings.md, relative to the root of the repository."""
+        return "docs/findings.md#" + re.sub(r"[^\w -]", "", self.title).lower().replace(" ", "-")
+
+    def fix_for(self, version: str) -> str:
+        """Returns the first release after `version` that has the fix, or "" if we know of none."""
+        release = _numbers(version)
+        return next((fix for fix in self.fixed_in if _numbers(fix) > release), "")
+
+    def affects(self, version: str) -> bool:
+        """Returns True if this release may have the bug. Pass "" for an unknown release."""
+        if self.not_seen_from and _numbers(version) >= _numbers(self.not_seen_from):
+            return False
+        release = _numbers(version)
+        predates_bug = bool(release) and release < _numbers(self.since)
+        return not (self.is_fixed(version) or predates_bug)
+
+    def is_fixed(self, version: str) -> bool:
+        """Returns True if this release is known to have the fix. Pass "" for an unknown release.
+
+        >>> finding = KnownBug("nats", "", None, ("2.11.12", "2.12.4"))
+        >>> [finding.is_fixed(version) for version in ("2.9.10", "2.11.13", "2.12.3", "2.13.0", "")]
+        [False, True, False, True, False]
+        """
+        release, fixes = _numbers(version), [_numbers(fix) for fix in self.fixed_in]
+        return any(release >= fix and (release[:2] == fix[:2] or fix == fixes[-1]) for fix in fixes)
+
+
+class KnownBugMatch(NamedTuple):
+    """A known bug that was recognized in a run."""
+
+    finding: KnownBug
+    violation: ViolationRecord | None
+    """The violation that it explains; None if it shows only in the errors that the servers logged."""
+
+
+def match(verdict: Verdict, timeline: Timeline) -> KnownBugMatch | None:
+    """Returns the known bug that explains the worst violation of some guarantee, trying the worst first, or None.
+
+    A run that did not fail can also match a bug that shows only in logged errors.
+    """
+    tested = {("", verdict.run.get("system"))}
+    if timeline.run and timeline.run.lease:
+        tested = {(timeline.run.lease.store, library) for library in _libraries(timeline)}
+    of_system = [finding for finding in FINDINGS if (finding.store, finding.system) in tested]
+    possible = [finding for finding in of_system if finding.affects(finding.version_in(timeline))]
+    run = SignatureEvidence(verdict, timeline)
+    worst_by_guarantee: dict[str, ViolationRecord] = {}
+    for violation in verdict.worst_first:
+        worst_by_guarantee.setdefault(violation.guarantee, violation)
+    for violation in worst_by_guarantee.values():
+        for finding in possible:
+            if finding.explains and finding.explains(violation, run):
+                return KnownBugMatch(finding, violation)
+    if verdict.valid is False:
+        return None  # naming a bug that explains no violation would make the failure look known
+    return next(
+        (KnownBugMatch(finding, None) for finding in possible if finding.in_errors and finding.in_errors(run)), None
+    )
+
+
+def _libraries(timeline: Timeline) -> dict[str, str]:
+    """Returns the releases of the candidates' libraries and of the lock service, by name.
+
+    Library names are normalized, because PyPI treats `-`, `_` and `.` alike.
+    """
+    libraries = timeline.run.libraries if timeline.run else {}
+    store = {f"{timeline.lease.store}-server": timeline.store_version} if timeline.lease else {}
+    return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()} | store
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    """Returns the first three numbers in a version, for comparisons. Empty if it has none."""
+    return tuple(int(number) for number in re.findall(r"\d{1,9}", version)[:3])
+
+
+FINDINGS = (
+    KnownBug(
+        "zookeeper",
+        "A follower with a stale zxid is elected, and writes are lost",
+        signatures.stale_follower_wins,
+        not_seen_from="3.9.3",
+    ),
+    KnownBug(
+        "zookeeper", "ZooKeeper forgets its accepted epoch in a power cut", signatures.power_cut_undoes_accepted_epoch
+    ),
+    KnownBug(
+        "zookeeper",
+        "ZooKeeper cannot start with an empty transaction log",
+        signatures.power_cut_leaves_empty_log,
+        ("3.9.3",),
+        "https://issues.apache.org/jira/browse/ZOOKEEPER-2332",
+        in_errors=signatures.fails_on_empty_log,
+    ),
+    KnownBug("zookeeper", "The election stalls after a long partition", signatures.waits_for_tcp_retry),
+    KnownBug(
+        "zookeeper",
+        "A follower writes its transaction log out of order",
+        None,
+        ("3.9.3",),
+        "https://issues.apache.org/jira/browse/ZOOKEEPER-4394",
+        in_errors=signatures.logs_out_of_order,
+    ),
+    KnownBug(
+        "etcd", "etcd 3.5 waits on dead connections after a partition", signatures.waits_for_tcp_retry, since="3.5"
+    ),
+    KnownBug("nats", "NATS 2.9.10 elects two leaders in a term", signatures.votes_before_storing, ("2.10.12",)),
+    KnownBug(
+        "nats",
+        "NATS forgets votes within a term",
+        signatures.clears_vote_at_step_down,
+        ("2.11.12", "2.12.4"),
+        "https://github.com/nats-io/nats-server/pull/7698",
+    ),
+    KnownBug(
+        "pysyncobj",
+        "pysyncobj forgets its term on restart, and loses acknowledged writes",
+        signatures.forgets_term_at_restart,
+        ("0.3.16",),
+    ),
+    KnownBug(
+        "pysyncobj",
+        "A server that joins counts itself twice",
+        signatures.joiner_counts_itself_twice,
+        ("0.3.8",),
+        "https://github.com/bakwc/PySyncObj/pull/131",
+    ),
+    KnownBug(
+        "pysyncobj", "An isolated leader removes its followers, and commits alone", signatures.removes_two_at_once
+    ),
+    KnownBug(
+        "nomad",
+        "A Nomad leader refuses all writes after an interrupted leadership transfer",
+        signatures.leads_after_stuck_handover,
+        url="https://github.com/hashicorp/raft/issues/696",
+    ),
+    KnownBug(
+        "kubernetes",
+        "The leader keeps working after its lease renewal is refused",
+        signatures.works_on_after_refusal,
+        ("36.0.3",),
+        "https://github.com/kubernetes-client/python/issues/1914",
+        store="kubernetes",
+        unless="your candidate keeps working after onstopped_leading",
+    ),
+    KnownBug(
+        "kubernetes",
+        "The Python Kubernetes client waits past its renew deadline",
+        signatures.waits_for_answer_past_deadline,
+        store="kubernetes",
+    ),
+    KnownBug(
+        "kazoo",
+        "A busy kazoo client does not notice a lost connection",
+        signatures.waits_for_answer_past_deadline,
+        store="zookeeper",
+        unless="your candidate keeps working while its connection is SUSPENDED",
+    ),
+    KnownBug(
+        "etcdctl",
+        "etcd gives a lock to a waiter whose lease has expired",
+        signatures.expired_waiter_wins,
+        ("3.5.0",),
+        "https://github.com/etcd-io/etcd/issues/11456",
+        store="etcd",
+    ),
+    KnownBug(
+        "kubernetes-asyncio",
+        "kubernetes_asyncio waits past its renew deadline",
+        signatures.waits_for_answer_past_deadline,
+        store="kubernetes",
+    ),
+    KnownBug(
+        "tooz",
+        "tooz renews an etcd lock that has expired",
+        signatures.renews_expired_lock,
+        store="etcd",
+        unless="your candidate ignores the result of the lock's heartbeat",
+    ),
+    KnownBug(
+        "etcd-server",
+        "An etcd leader whose fsync hangs revokes every lease",
+        signatures.overlaps_after_revocation,
+        ("3.4.31", "3.5.13"),
+        "https://github.com/etcd-io/etcd/issues/15247",
+        store="etcd",
+        in_errors=signatures.revokes_leases_after_hang,
+    ),
+)
+"""All known bugs. For each system, the worst comes first."""

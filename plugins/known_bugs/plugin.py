@@ -1,0 +1,10 @@
+"""Declares the plug-in `known_bugs` (`onethrone.plugin`)."""
+
+from __future__ import annotations
+
+from onethrone.plugin import Plugin
+
+PLUGIN = Plugin(
+    name="known_bugs",
+    summary="Recognizes the bugs that Onethrone has already found.",
+)

@@ -1,0 +1,1 @@
+"""The facts, guarantees and deadline rules for pods."""

@@ -1,0 +1,1 @@
+"""The faults and scenarios for pods."""

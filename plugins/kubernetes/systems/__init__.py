@@ -1,0 +1,1 @@
+"""Adapts a system under test to pods."""

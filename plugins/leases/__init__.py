@@ -1,0 +1,1 @@
+"""Tests programs that compete for a lease."""

@@ -1,0 +1,275 @@
+"""Decides when a fault explains why a candidate worked for too long (docs/checking.md, "Allowances").
+
+No lease can stop a paused process from working once more, or survive a lock service that forgets it. So a *suspect
+period*, such as an overlap of two leaders, is allowed if such causes cover all of it except for the tolerance.
+
+The *tail* is the longer of the lease and the grace period. A *stall* is a pause, or a slow disk or CPU. Except for a
+pause, the length of a stall is the delay that it causes. A host's late wakeups count as stalls in the best case only.
+
+The rules:
+
+1.  A stall of at least half a lease covers its own time, and one grace period after it. Further stalls do not add
+    further grace periods.
+2.  Shorter stalls cover nothing. Those from one lease before the period on add their lengths to the tolerance, up to
+    half a lease.
+3.  If the lock service loses data, that time and the tail are covered. If work is observed by a probe, the service can
+    outlive the candidate that manages it. So the time in which the holder is down is covered too, plus a boot and the
+    tail, and so is the final shutdown. If the lock service is a primary with replicas, the time in which the two
+    candidates may rely on different primaries is covered (`plugins.leases.checker.store_failovers`).
+4.  Without a lock service, a faulty link between the two candidates covers its own time, a backoff of the same length,
+    and the failover deadline.
+5.  A skewed clock on a candidate or in the lock service covers as much time as it has gained or lost, within the fault
+    and the tail.
+6.  A partition, a refused request, a slow lock service or a restart of the lock service covers nothing.
+7.  As with waits, there is a best and a worst case. The worst case ignores unverified faults, clock faults of unknown
+    size, and stalls whose delay plus the grace period is shorter than the suspect period. The best case allows
+    everything near a fault with unknown effects. If the lease duration is only assumed, it also allows any period that
+    begins during an allowance, however short the fault's stall was.
+
+Example: the lease and the grace period are 15 s. A is paused from 0 to 25 s, and B takes over at 17 s.
+
+    A works until 35 s    the overlap from 17 to 35 s is covered    listed as a limit of leases
+    A works until 60 s    20 s of the overlap are not covered       a violation
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from onethrone.checker.facts import cpu
+from onethrone.checker.facts.dns import BACKOFF_MAX_NS
+from onethrone.checker.facts.fact import ON_LINKS, Extent, Fact, View
+from onethrone.checker.facts.forgetting.breaches import store_losses
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, union
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.model.results import Reason, seconds
+from onethrone.checker.model.schema import LeaseTerms, Size
+from onethrone.plugins.leases.checker.candidates import earliest, lease_of, link
+from onethrone.plugins.leases.checker.leaderships import leaderships
+from onethrone.plugins.leases.checker.store_failovers import unprotected
+
+ALLOWANCES = {
+    "paused": "a candidate was paused",
+    "outlived": "a service outlived the candidate that managed it",
+    "store-lost-data": "the lock service lost data",
+    "store-failover": "the lock service lost the lock in a failover or restart",
+    "no-store": "the candidates could not reach each other",
+    "clock": "a clock was skewed",
+    "stalled": "a candidate stalled briefly",
+}
+"""Maps each `explained_by` value of an allowed overlap to a clause that explains it in messages."""
+
+
+class LeaseAllowance(NamedTuple):
+    """Whether faults explain a suspect period, and how much of it they cover."""
+
+    explained_by: str | None
+    """A key of `ALLOWANCES`, or None if faults do not explain the period."""
+    covered_ns: int
+    uncertainty: Reason | None = None
+    """Why the best and the worst case disagree, or None if they agree."""
+
+
+class CandidateStall(NamedTuple):
+    """A period from `since` to `until`, in ns, in which a host was frozen for up to `length_ns` at a time."""
+
+    host: str
+    since: int
+    until: int
+    length_ns: int
+    is_verified: bool = True
+
+    def explains(self, late_ns: int) -> bool:
+        """Returns True if the stall is verified, and either froze the host throughout or can delay it by `late_ns`."""
+        is_whole = self.length_ns == self.until - self.since
+        return self.is_verified and (is_whole or late_ns <= self.length_ns)
+
+
+class ClockSkew(NamedTuple):
+    """A fault that may have skewed these hosts' clocks, by any amount, from `since` to `until`, in ns."""
+
+    hosts: frozenset[str]
+    since: int
+    until: int
+    size: Size | None
+    is_known: bool
+    """Whether the fault was verified and its size is recorded."""
+
+    def error_ns(self, time: int) -> int:
+        """Returns the most that a clock can have gained or lost by `time`, or `FOREVER` if the size is unknown."""
+        if self.size is None:
+            return FOREVER
+        return round(self.size.delay_s * 1e9 + self.size.drift * (min(time, self.until) - self.since))
+
+
+def assumed_lease(lease: LeaseTerms) -> Reason:
+    """Returns the inconclusive reason for a finding that depends on a lease duration that the user did not state."""
+    message = f"the result depends on the lease duration, and {lease.duration_s:g} s is only a guess (set --lease-time)"
+    return Reason("lease-assumed", message)
+
+
+def allowance_for(table: Table, hosts: tuple[str, ...], since: int, until: int) -> LeaseAllowance:
+    """Decides whether faults explain why one or two candidates kept working from `since` to `until`, in ns.
+
+    The result has an `uncertainty` if the answer differs between the best and the worst case.
+    """
+    near = since - lease_of(table).tail_ns
+    stalls = [stall for host in hosts for stall in _stalls(table, host) if stall.since <= until and near <= stall.until]
+    allowance, delays = _allowance_given(table, hosts, since, until, stalls), cpu.delays(table, hosts, near, until)
+    if allowance.explained_by or allowance.uncertainty or not delays:
+        return allowance
+    stalls += [CandidateStall(delay.host, delay.earliest, delay.latest, delay.longest_ns) for delay in delays]
+    with_delays = _allowance_given(table, hosts, since, until, stalls)
+    if with_delays.explained_by:
+        return with_delays._replace(uncertainty=cpu.shortage(table, frozenset(hosts), near, until).reason)
+    return allowance
+
+
+def _allowance_given(
+    table: Table, hosts: tuple[str, ...], since: int, until: int, stalls: list[CandidateStall]
+) -> LeaseAllowance:
+    """Implements `allowance_for`, given the candidates' stalls around the suspect period."""
+    lease, span = lease_of(table), (since, until)
+    near = since - lease.tail_ns
+    long = [stall for stall in stalls if 2 * stall.length_ns >= lease.duration_ns]
+    short = [stall for stall in stalls if stall not in long and stall.until >= since - lease.duration_ns]
+    stalled_ns = max(sum(stall.length_ns for stall in short if stall.host == host) for host in hosts)
+    allowed_ns = lease.tolerance_ns + min(stalled_ns, lease.duration_ns // 2)
+    needed_ns, clocks = until - since - allowed_ns, clock_faults(table, hosts, near, until)
+
+    def covered(
+        pauses: Sequence[CandidateStall], skews: Sequence[ClockSkew], view: View = "may"
+    ) -> dict[str, Intervals]:
+        """Returns the part of the period that each allowance covers, given these stalls and skewed clocks."""
+        by_host = (Intervals((pause.since, pause.until) for pause in pauses if pause.host == host) for host in hosts)
+        paused = union(_with_grace(own, since, allowed_ns, lease.grace_ns) for own in by_host)
+        return _covers(table, _beyond_leases(table, hosts, view), span, paused, skews)
+
+    best_case = covered(long, clocks)
+    covered_ns = union(best_case.values()).length_ns
+    if covered_ns < needed_ns:
+        if table.when("unknown").may.touches(near, until):
+            reason = Reason("uncertain", "a fault with unknown effects may have been active")
+            return LeaseAllowance(None, covered_ns, reason)
+        # The real lease may be shorter than the assumed one, so any stall may have been long enough.
+        if lease.assumed and since in union(covered(stalls, clocks).values()):
+            return LeaseAllowance(None, covered_ns, assumed_lease(lease))
+        return LeaseAllowance(None, covered_ns)
+    certain = [stall for stall in long if stall.explains(needed_ns - lease.grace_ns)]
+    worst_case = covered(certain, [clock for clock in clocks if clock.is_known], "sure")
+    uncertainty = None
+    if union(worst_case.values()).length_ns < needed_ns:
+        uncertainty = _uncertainty_reason(set(long) - set(certain))
+    explained_by = next((name for name, times in best_case.items() if times), "stalled")
+    return LeaseAllowance(explained_by, covered_ns, uncertainty)
+
+
+def _uncertainty_reason(stalls: Iterable[CandidateStall]) -> Reason:
+    """Returns the reason why an allowance is uncertain, given the stalls that count only in the best case."""
+    for stall in sorted(stalls):
+        late = f"{stall.host} was delayed by up to {seconds(stall.length_ns)} s"
+        if stall.is_verified:
+            return Reason("uncertain", f"{late} at a time by a slow disk or a throttled CPU")
+    return Reason(
+        "uncertain", "a fault could explain it, but it is unclear whether that fault was active or how severe it was"
+    )
+
+
+def _covers(
+    table: Table, beyond: dict[str, Intervals], span: Span, paused: Intervals, clocks: Sequence[ClockSkew]
+) -> dict[str, Intervals]:
+    """Returns the part of a suspect `span` that each key of `ALLOWANCES` covers, in order of precedence.
+
+    `beyond` comes from `_beyond_leases`, and `paused` has the long stalls with their grace periods.
+    """
+    lease = lease_of(table)
+    covers = {"paused": NEVER} | {name: times.within(*span) for name, times in beyond.items()}
+    covers["outlived" if lease.probed else "paused"] |= paused.within(*span)
+    skewed = Intervals((clock.since, clock.until + lease.tail_ns) for clock in clocks).within(*span)
+    uncovered = skewed - union(covers.values())
+    error_ns = sum(clock.error_ns(span[1]) for clock in clocks)
+    return covers | {"clock": uncovered.within(span[0], uncovered.after(error_ns))}
+
+
+def _with_grace(pauses: Intervals, since: int, allowed_ns: int, grace_ns: int) -> Intervals:
+    """Returns a host's pauses, plus one grace period of running time after one of them.
+
+    The grace period follows the last pause around the start of the suspect period, `since`, or else the first pause in
+    it.
+    """
+    before = pauses.overlapping(since - grace_ns - 1, since + allowed_ns + 1)
+    earning = before[-1:] or pauses.overlapping(since, FOREVER)[:1]
+    return pauses | Intervals((end, Intervals(pauses.gaps(end, FOREVER)).after(grace_ns)) for _, end in earning)
+
+
+def _active(table: Table, effect: Extent, view: View) -> Intervals:
+    """Returns when a fault's effect counts toward an allowance: whenever it is possible ("may"), or certain ("sure").
+
+    "sure" includes the time in which a verified fault was being started or stopped.
+    """
+    return effect.may if view == "may" else effect.sure | (effect.may & table.when("unanswered").sure)
+
+
+@derived
+def _beyond_leases(table: Table, hosts: tuple[str, ...], view: View) -> dict[str, Intervals]:
+    """Returns the times covered by the causes that no lease can protect against, by key of `ALLOWANCES`.
+
+    These are a service that outlives its candidate, a lock service that loses data or fails over, and, without a lock
+    service, candidates that cannot reach each other.
+    """
+    lease = lease_of(table)
+    downs = []
+    if lease.probed:
+        downs.append((table.shutdown_at, FOREVER))
+        for host in hosts:
+            own = (leadership.work_reports for leadership in leaderships(table) if leadership.host == host)
+            held = Intervals((earliest(reports[0]), reports[-1].latest + lease.duration_ns) for reports in own)
+            down = _active(table, table.when("down", "stopping", of=host), view)
+            downs += [span for span in down if held.touches(*span)]
+    apart = NEVER if table.run.voters else _active(table, link(table, hosts[0], hosts[-1], *ON_LINKS), view)
+    return {
+        "outlived": Intervals((since, until + table.run.boot_ns + lease.tail_ns) for since, until in downs),
+        "store-lost-data": Intervals((since, until + lease.tail_ns) for since, until in store_losses(table)),
+        "store-failover": unprotected(table, hosts[0], hosts[-1]),
+        "no-store": Intervals(
+            (since, until + min(until - since, BACKOFF_MAX_NS) + lease.failover_deadline_ns) for since, until in apart
+        ),
+    }
+
+
+@derived
+def _stalls(table: Table, host: str) -> list[CandidateStall]:
+    """Returns all of a host's stalls: pauses, and slow disk or CPU faults."""
+    paused, stalls = table.when("paused", of=host), []
+    verified = {
+        span for span in _active(table, paused, "sure") if 2 * (span[1] - span[0]) >= lease_of(table).duration_ns
+    }
+    for since, until in sorted({*paused.may, *verified}):
+        stalls.append(CandidateStall(host, since, until, until - since, is_verified=(since, until) in verified))
+    for fault in table.faults:
+        delay_ns = round(fault.value.size.delay_s * 1e9) if fault.value.size else 0
+        if not delay_ns:
+            continue
+        slowed = union(fault.effects.get(Fact(kind, host), Extent()).may for kind in ("disk", "cpu"))
+        for since, until in slowed:
+            stalls.append(
+                CandidateStall(host, since, until, min(delay_ns, until - since), is_verified=bool(fault.started))
+            )
+    return stalls
+
+
+def clock_faults(table: Table, candidates: Sequence[str], since: int, until: int) -> list[ClockSkew]:
+    """Returns the clock faults on these candidates or on the lock service that touch a span, in ns."""
+    hosts = {*candidates, *table.run.voters}
+    return [skew for skew in _clock_faults(table) if skew.since <= until and since <= skew.until and skew.hosts & hosts]
+
+
+@derived
+def _clock_faults(table: Table) -> list[ClockSkew]:
+    """Returns every fault in the run that affects a clock."""
+    return [
+        ClockSkew(hosts, fault.since, fault.until, fault.value.size, bool(fault.started and fault.value.size))
+        for fault in table.faults
+        if (hosts := frozenset(fact.host for fact in fault.effects if fact.kind == "clock"))
+    ]

@@ -1,0 +1,258 @@
+"""Measures the gaps in which no candidate worked as leader, and has their rules (`checker.deadlines`).
+
+    gap                  |------------------------------------------------------|
+    lock-unreachable     |-- the lock service is down --|
+    candidate-not-ready                                 |-- backoff --|
+    what is left                                                      |---------|
+
+`plugins.leases.checker.access` defines when the lock service is serving, and when a candidate is able, degraded or
+ready.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from operator import attrgetter
+
+from onethrone.checker.deadlines.interface import Gap, GapRule, instants
+from onethrone.checker.facts import dns, sizes
+from onethrone.checker.facts.conditions import (
+    NOBODY,
+)
+from onethrone.checker.facts.fact import View
+from onethrone.checker.facts.intervals import ALWAYS, NEVER, Intervals
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.model.results import Reason
+from onethrone.plugins.leases.checker import lease_stats
+from onethrone.plugins.leases.checker.access import (
+    access,
+    expected_able,
+    failover_possible,
+    measured_backoffs,
+    ready_at,
+)
+from onethrone.plugins.leases.checker.allowances import assumed_lease, clock_faults
+from onethrone.plugins.leases.checker.candidates import lease_of
+
+GRAY_RIVAL_LEASES = 2
+"""The extra time, in leases, to allow while a degraded candidate may win the lease."""
+GRAY_RIVAL = Reason("uncertain", "a candidate may have acquired the lease while a fault kept it from working")
+TCP_BACKOFF = Reason("uncertain", "a candidate's TCP connection was still in retransmission backoff after a fault")
+
+
+@dataclass(frozen=True)
+class FailoverGap(Gap):
+    """A period in which no candidate worked as leader, after the work report `last`."""
+
+    title = "`failover`"
+    last: Op = field(compare=False)
+
+    def peers(self, table: Table) -> frozenset[str]:
+        """Returns the lock service, and the able candidate that DNS faults delay the least."""
+        run, able = table.run, access(table, "sure").at(self.since).able
+        choices = [frozenset([host, *(run.voters or run.candidates)]) for host in sorted(able)]
+        return min(choices, key=lambda hosts: dns.allowances(table, hosts).within(*self.span).length_ns, default=NOBODY)
+
+
+class LockServiceGap(Gap):
+    """A period in which no candidate worked as leader, for checking whether the lock service came back in time."""
+
+    title = "The lock service during a `failover` gap"
+
+
+def failover_gaps(table: Table) -> Iterator[FailoverGap]:
+    """Yields each period without work that is longer than the usual time between two work reports."""
+    lease, reports, hosts = lease_of(table), table.ops("act"), frozenset(table.run.ensemble)
+    for since, until in lease_stats.outages(table):
+        position = bisect_left(reports, since, key=attrgetter("time"))
+        last = reports[max(0, position - 1)]
+        next_error_ns = sum(report.time_error or 0 for report in reports[position : position + 1])
+        start, end = since - (last.time_error or 0), min(until + next_error_ns, table.shutdown_at)
+        if end - start > min(lease.pace_ns, lease.failover_deadline_ns):
+            maybe_met = ALWAYS - Intervals(table.when("working").may.gaps(since, until))
+            label = "without a working leader"
+            yield FailoverGap(hosts, start, end, lease.failover_deadline_ns, last, label=label, maybe_met=maybe_met)
+
+
+def lock_service_gap(table: Table, gap: Gap) -> LockServiceGap:
+    """Returns a failover gap with the lock service's own deadline, which is at least a boot plus an election."""
+    deadline_ns = max(gap.deadline_ns, table.run.boot_deadline_ns + table.run.convergence_ns)
+    return LockServiceGap(gap.hosts, *gap.span, deadline_ns)
+
+
+@derived
+def _store_is_due(table: Table) -> Intervals:
+    """Returns when the lock service was not serving any candidate, although the verified faults allowed it to."""
+    return expected_able(table).where() - failover_possible(table, "sure") - table.when("unanswered").may
+
+
+def _gray(table: Table, faults: View, time: int) -> frozenset[str]:
+    """Returns the degraded candidates at `time`, including those that are only possibly down or isolated as well."""
+    return access(table, faults).at(time).gray | access(table, "sure").at(time).gray
+
+
+@derived
+def _steps(table: Table, faults: View) -> Intervals:
+    """Returns the instant before each start, change or stop op of a fault that is not minor."""
+    return Intervals(
+        (op.time - 1, op.time)
+        for fault in table.faults
+        if not fault.had_no_effect and (sizes.large_effects(table, fault) or not fault.effects)
+        for step in fault.steps
+        if faults == "may" or (fault.started and step.outcome == "ok")
+        for op in step
+        if op is not None
+    )
+
+
+@derived
+def _changes(table: Table, faults: View) -> Intervals:
+    """Returns the instants of the fault steps, the lock service's elections, and the changes in who can reach it."""
+    elections = [since for _, extent in table.rows("leads") for since, _ in extent.recorded]
+    return _steps(table, faults) | instants([*elections, *access(table, faults).times])
+
+
+@derived
+def _certain_changes(table: Table) -> Intervals:
+    """Returns the changes with only one restart for each fault step, so that a slow `ok` cannot halve a gap."""
+    return _changes(table, "sure") - table.when("unanswered").sure
+
+
+def _periods(table: Table, gap: FailoverGap, faults: View) -> Intervals:
+    """Returns the uninterrupted periods since the last work report in which a failover was possible."""
+    return failover_possible(table, faults).within(gap.last.earliest, gap.until) - _changes(table, faults)
+
+
+def _holder_degraded(table: Table, gap: FailoverGap, faults: View) -> Intervals:
+    return Intervals(span for span in _periods(table, gap, faults) if gap.last.process in _gray(table, faults, span[0]))
+
+
+def _not_ready(table: Table, gap: FailoverGap, faults: View) -> Intervals:
+    return Intervals(
+        (since, min(until, *(ready_at(table, faults, host, since) for host in access(table, faults).at(since).able)))
+        for since, until in _periods(table, gap, faults)
+    )
+
+
+def _why_not_ready(table: Table, gap: FailoverGap) -> Reason | None:
+    return TCP_BACKOFF if any(gap.since in measured_backoffs(table, host) for host in table.run.candidates) else None
+
+
+def _skew_at_renewal(table: Table, gap: FailoverGap, is_known: bool) -> Intervals:
+    renewed_at = gap.last.time
+    clocks = clock_faults(table, [str(gap.last.process)], renewed_at - lease_of(table).duration_ns, renewed_at)
+    return gap.extra(sum(skew.error_ns(renewed_at) for skew in clocks if skew.is_known == is_known))
+
+
+def _skew_of_store(table: Table, gap: LockServiceGap) -> Intervals:
+    return gap.extra(sum(skew.error_ns(gap.until) for skew in clock_faults(table, [], *gap.span) if skew.is_known))
+
+
+def _time_for_rival(table: Table, gap: FailoverGap) -> Intervals:
+    return gap.extra(GRAY_RIVAL_LEASES * lease_of(table).duration_ns) if _gray(table, "may", gap.since) else NEVER
+
+
+def _rests_on_guess(table: Table, gap: FailoverGap) -> Intervals:
+    lease = lease_of(table)
+    # A warning only says how long there was no leader, which is true whatever the real lease duration is.
+    return ALWAYS if lease.assumed and not lease.is_deadline_stated and "failover" not in table.run.unchecked else NEVER
+
+
+RULES = (
+    GapRule(
+        name="lock-unreachable",
+        applies_to=FailoverGap,
+        effect="splits",
+        label="while no healthy candidate could get the lock",
+        when="The lock service has no healthy majority with a leader or has a gray failure, or no healthy candidate "
+        "can reach it.",
+        allowance=lambda table, gap: gap.outside(failover_possible(table, "sure")),
+        uncertainty=lambda table, gap: gap.outside(failover_possible(table, "may")),
+    ),
+    GapRule(
+        name="fault-or-election",
+        applies_to=FailoverGap,
+        effect="splits",
+        label="while the faults changed",
+        when="A fault that is not minor starts or ends, or the lock service gets a new leader or majority. "
+        "After a step's `invoke`, further restarts up to its `ok` are uncertainties.",
+        allowance=lambda table, _: _certain_changes(table),
+        uncertainty=lambda table, _: _changes(table, "may"),
+    ),
+    GapRule(
+        name="holder-degraded",
+        applies_to=FailoverGap,
+        effect="splits",
+        label="while the last leader was degraded",
+        when="The last leader is degraded, so it may keep the lease without working.",
+        allowance=lambda table, gap: _holder_degraded(table, gap, "sure"),
+        uncertainty=lambda table, gap: _holder_degraded(table, gap, "may"),
+    ),
+    GapRule(
+        name="candidate-not-ready",
+        applies_to=FailoverGap,
+        effect="splits",
+        label="for candidates to boot or retry",
+        when="Every healthy candidate is within `boot_s` of its start, or is backing off. A backoff lasts as long as "
+        "the partition or the lock service's outage did, up to 2 minutes. A longer TCP backoff that a host measured is "
+        "an uncertainty, and so is a restart of a candidate whose last process could have taken over "
+        "throughout its life.",
+        allowance=lambda table, gap: _not_ready(table, gap, "sure"),
+        uncertainty=lambda table, gap: _not_ready(table, gap, "may"),
+        reason=_why_not_ready,
+    ),
+    GapRule(
+        name="lease-clock",
+        applies_to=FailoverGap,
+        effect="extends",
+        label="for skewed clocks",
+        when="The clock of the last leader or of the lock service had gained or lost time at the last work report.",
+        allowance=lambda table, gap: _skew_at_renewal(table, gap, is_known=True),
+        uncertainty=lambda table, gap: _skew_at_renewal(table, gap, is_known=False),
+    ),
+    GapRule(
+        name="rival-degraded",
+        applies_to=FailoverGap,
+        effect="extends",
+        label="for a degraded rival",
+        when="Another candidate is degraded, so it may win the lease and then fail to work. Two leases are added.",
+        uncertainty=_time_for_rival,
+        reason=lambda _table, _gap: GRAY_RIVAL,
+    ),
+    GapRule(
+        name="lease-assumed",
+        applies_to=FailoverGap,
+        effect="splits",
+        label="because the lease's duration is a guess",
+        when="Always, if the deadline is enforced but derived from a lease duration that Onethrone only assumed.",
+        uncertainty=_rests_on_guess,
+        reason=lambda table, _: assumed_lease(lease_of(table)),
+    ),
+    GapRule(
+        name="store-disturbed",
+        applies_to=LockServiceGap,
+        effect="splits",
+        label="while the faults changed",
+        when="A verified fault that is not minor starts or ends.",
+        allowance=lambda table, _: _steps(table, "sure"),
+    ),
+    GapRule(
+        name="store-not-late",
+        applies_to=LockServiceGap,
+        effect="subtracts",
+        label="while the lock service was not to blame",
+        when="The lock service is serving a healthy candidate, or faults keep it from doing so.",
+        allowance=lambda table, gap: gap.outside(_store_is_due(table)),
+    ),
+    GapRule(
+        name="store-clock",
+        applies_to=LockServiceGap,
+        effect="extends",
+        label="for skewed clocks",
+        when="The lock service's clocks have gained or lost time.",
+        allowance=_skew_of_store,
+    ),
+)

@@ -1,0 +1,463 @@
+"""The `mutual-exclusion` guarantee: only one candidate works at a time (docs/checking.md, "mutual-exclusion").
+
+Two leaderships overlap if each had certainly begun before the other certainly ended. No timestamp error can fake that:
+
+    A    begun |=========================| lasted
+    B                begun |==========================| lasted
+    overlap                |<----------->|
+
+A leadership can continue through a silence, so the reported length counts only the *spans* in which both candidates
+worked. An overlap within the tolerance is only counted. An overlap that `plugins.leases.checker.allowances` explains is
+a *limit* of leases, unless the run is `strict`. Any other overlap is a violation. Both conclusions require that no line
+of the two candidates is missing, because it could be a `lead`. Callbacks that report "I stopped" are not used, because
+in most bugs of this kind they come too late.
+
+These cases neither prove an overlap nor rule one out, so they make the guarantee inconclusive:
+
+1.  A leader's last ACT line came after a rival had begun, and no fault explains it. Perhaps only the line was delayed.
+2.  Candidates that do not announce their leaderships seem to work at the same time before any fault. They may be taking
+    turns, so no overlap of such leaderships is checked.
+3.  Overlaps that only short stalls explain follow each other within a lease, for more than half a lease in total. They
+    may be one long overlap.
+4.  A leadership is `unclear`, or no leadership in the run certainly lasted for any length of time.
+"""
+
+from __future__ import annotations
+
+import statistics
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import reduce
+from operator import and_
+
+from onethrone.checker.facts.intervals import FOREVER, Span
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
+from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.model.election_kinds import THROUGH_LEASE
+from onethrone.checker.model.results import (
+    Reason,
+    Result,
+    ViolationRecord,
+    format_age,
+    format_duration,
+    seconds,
+)
+from onethrone.checker.model.wording import GuaranteeSummary
+from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.violations.findings import Findings
+from onethrone.plugins.leases.checker.allowances import ALLOWANCES, LeaseAllowance, allowance_for
+from onethrone.plugins.leases.checker.candidates import earliest, lease_of
+from onethrone.plugins.leases.checker.leaderships import (
+    NEVER_MOVED,
+    CandidateLeadership,
+    has_moved,
+    leaderships,
+    working,
+)
+from onethrone.plugins.leases.checker.store_failovers import StoreFailover, last_failover
+
+LINE_DELAY_NS = 200_000_000
+"""Maximum time by which a line can be late on a host that reports no stall."""
+
+BROKEN_UP = Reason("uncertain", "short stalls explain each overlap, but together they may be one long overlap")
+TURNS_UNCLEAR = "turns-unclear"
+FENCING_ADVICE = (
+    "No lease can prevent this. Use fencing tokens: make the protected resource reject work from an old leader, "
+    "and print the token in each ACT line"
+)
+STORE_FAILOVER_ADVICE = (
+    "A primary does not pass all its locks on to its replicas, so your program cannot prevent this. Make the work safe "
+    "to run twice, or keep the lock in a service that replicates by consensus, such as etcd"
+)
+HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at least three times while you hold it"
+
+
+@dataclass
+class Overlap:
+    """A period in which two leaderships were certainly both in progress, in ns since the start of the run."""
+
+    older: CandidateLeadership
+    newer: CandidateLeadership
+    since: int
+    until: int
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        """The two candidates, sorted."""
+        return tuple(sorted((self.older.host, self.newer.host)))
+
+    @property
+    def may_be_turns(self) -> bool:
+        """Whether the candidates may just be taking turns quickly, because neither announces its leaderships."""
+        return not (self.older.announced or self.newer.announced)
+
+
+@derived
+def overlaps(table: Table) -> list[Overlap]:
+    """Returns all overlaps by time. Consecutive overlaps of the same two hosts are merged, as when a token changes."""
+    joined: list[Overlap] = []
+    last: dict[tuple[str, ...], tuple[Overlap, Overlap]] = {}
+    for part in sorted(_pairs(leaderships(table)), key=lambda overlap: (overlap.since, overlap.until)):
+        whole, previous = last.get(part.hosts, (None, part))
+        shares_leadership = {part.older, part.newer} & {previous.older, previous.newer}
+        if whole is not None and shares_leadership and part.since <= whole.until + lease_of(table).pace_ns:
+            whole.until = max(whole.until, part.until)
+        else:
+            whole = part
+            joined.append(whole)
+        last[part.hosts] = (whole, part)
+    return joined
+
+
+def _pairs(leaderships: Sequence[CandidateLeadership]) -> Iterator[Overlap]:
+    """Yields an overlap for each pair of leaderships on different hosts that were certainly in progress together.
+
+    `leaderships` must be sorted by when they began.
+    """
+    lasting: list[CandidateLeadership] = []
+    for newer in leaderships:
+        lasting = [older for older in lasting if older.lasted > newer.begun]
+        for older in lasting:
+            if older.host != newer.host and older.begun < newer.lasted:
+                yield Overlap(older, newer, newer.begun, max(newer.begun + 1, min(older.lasted, newer.lasted)))
+        lasting.append(newer)
+
+
+def check(table: Table) -> Result:
+    """Checks that no two candidates worked at once.
+
+    An overlap that no lease could prevent is a warning, or only a statistic if fencing tokens make it harmless.
+    """
+    lease, findings = lease_of(table), Findings(table, GUARANTEE.name, rests_on_timing=True)
+    turns, limits = _uncertainty_about_turns(table), []
+    for overlap, allowance in _suspects(table):
+        if turns and overlap.may_be_turns:
+            continue
+        finding = _describe(table, overlap, allowance, findings)
+        is_certain = not (
+            allowance.uncertainty or table.uncertainty(["absence"], overlap.hosts, overlap.since, overlap.until)
+        )
+        if not (allowance.explained_by and is_certain) or lease.strict:
+            findings.append(finding, ("presence", "absence"), None if lease.strict else allowance.uncertainty)
+            continue
+        limits.append(finding)
+        if _is_fenced(table, overlap):
+            findings.add_statistic(finding)
+        else:
+            finding.advice = STORE_FAILOVER_ADVICE if allowance.explained_by == "store-failover" else FENCING_ADVICE
+            findings.append(finding, (), is_tolerated=True)
+    late_work_reports = () if findings.count > len(limits) else _uncertainties_about_late_reports(table)
+    reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
+    return findings.result(_stats(table, limits), reasons, None if has_moved(table) else NEVER_MOVED)
+
+
+def _is_fenced(table: Table, overlap: Overlap) -> bool:
+    """Returns True if the deposed leader has the lower fencing token, so that a resource can reject its work."""
+    older, newer = overlap.older, overlap.newer
+    if older.token is None or newer.token is None:
+        return False
+    if older.token < newer.token:
+        return True
+    # On a volatile lock service, a long pause ends a leadership. The deposed leader then wakes up as the newer one.
+    return newer.token < older.token and any(
+        (earlier.host, earlier.token) == (newer.host, newer.token) and earlier.begun < older.begun
+        for earlier in leaderships(table)
+    )
+
+
+def _stats(table: Table, limits: Sequence[ViolationRecord]) -> dict[str, float]:
+    """Returns the counts of work reports, leaderships and overlaps, and the longest overlap, for `Result.stats`."""
+    stats = {
+        "work_reports": sum(1 + report.value.folded for report in table.ops("act")),
+        "tenures": len(leaderships(table)),
+        "overlaps": len(overlaps(table)),
+        "longest_overlap_s": max((_length_s(_spans(table, overlap)) for overlap in overlaps(table)), default=0.0),
+    }
+    if limits:
+        stats |= {"limits": len(limits), "longest_limit_s": max(limit.numbers["overlap_s"] for limit in limits)}
+    if (pace_ns := _usual_window_ns(leaderships(table))) > lease_of(table).pace_ns:
+        stats["slow_pace_s"] = seconds(pace_ns)
+    return stats
+
+
+@derived
+def _suspects(table: Table) -> list[tuple[Overlap, LeaseAllowance]]:
+    """Returns each overlap that exceeds the tolerance, with whether faults explain it.
+
+    If a chain of overlaps that only short stalls explain lasts for more than half a lease, the explanation is
+    uncertain.
+    """
+    lease, suspects = lease_of(table), []
+    chains: dict[tuple[str, ...], tuple[int, int]] = {}
+    for overlap in overlaps(table):
+        if overlap.until - overlap.since <= lease.tolerance_ns:
+            continue
+        allowance = allowance_for(table, overlap.hosts, overlap.since, overlap.until)
+        if allowance.explained_by == "stalled":
+            began, ended = chains.get(overlap.hosts, (-FOREVER, -FOREVER))
+            if overlap.since - ended > lease.duration_ns:
+                began = overlap.since
+            chains[overlap.hosts] = (began, overlap.until)
+            if overlap.until - began > lease.tolerance_ns + lease.duration_ns // 2:
+                allowance = allowance._replace(uncertainty=allowance.uncertainty or BROKEN_UP)
+        suspects.append((overlap, allowance))
+    return suspects
+
+
+def _uncertainty_about_turns(table: Table) -> Reason | None:
+    """Returns a reason if two candidates seemed to lead together before any fault, but may be taking turns.
+
+    Returns None if that did not happen, or if work is observed by a probe.
+    """
+    lease, first_fault_at = lease_of(table), table.faults[0].since if table.faults else FOREVER
+    alternations = [
+        (overlap.since, overlap.hosts)
+        for overlap, allowance in _suspects(table)
+        if overlap.may_be_turns and (allowance.explained_by is None or lease.strict)
+    ]
+    alternations += [
+        (leadership.begun, (leadership.host, leadership.unclear.host))
+        for leadership in leaderships(table)
+        if leadership.unclear
+    ]
+    if lease.probed or not alternations or min(alternations)[0] >= first_fault_at:
+        return None
+    hosts = tuple(sorted(min(alternations)[1]))
+    message = (
+        f"{join_with_and(hosts)} both seemed to be leader before any fault was injected. "
+        "Either the lock does not work, or they "
+        f"take turns quickly. If they take turns, {HOW_TO_TAKE_TURNS}"
+    )
+    return Reason(TURNS_UNCLEAR, message, hosts)
+
+
+def _late_work_reports(leaderships: Sequence[CandidateLeadership]) -> Iterator[tuple[Op, CandidateLeadership]]:
+    """Yields (work report, rival) for each leadership whose last line came well after a rival had begun.
+
+    Earlier work reports need no such check, because the window of the next report proves as much as their lines do.
+    """
+    begins = [leadership.begun for leadership in leaderships]
+    lasts = []
+    for leadership in leaderships:
+        report = leadership.work_reports[-1]
+        if (printed := report.earliest - LINE_DELAY_NS) > earliest(report):
+            lasts.append(report)
+            first = bisect_left(begins, max(leadership.begun, earliest(report)))
+            successors = leaderships[first : bisect_left(begins, printed)]
+            yield from ((report, rival) for rival in successors if rival.host != leadership.host)
+    lasts.sort(key=lambda report: report.earliest)
+    lines = [report.earliest for report in lasts]
+    for rival in leaderships:
+        during = lasts[bisect_right(lines, rival.begun + LINE_DELAY_NS) : bisect_left(lines, rival.lasted)]
+        yield from (
+            (report, rival) for report in during if report.process != rival.host and report.latest < rival.lasted
+        )
+
+
+def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
+    """Yields a reason for each last ACT line that came after a rival took over, unless a fault explains it."""
+    if lease_of(table).probed:  # A probe's report has only a window, and no line that could be late.
+        return
+    named: set[int] = set()
+    for report, rival in _late_work_reports(leaderships(table)):
+        hosts = (str(report.process), rival.host)
+        allowance = allowance_for(table, hosts, max(rival.begun, earliest(report)), report.earliest - LINE_DELAY_NS)
+        allowed = ("paused", "stalled") if lease_of(table).strict else ALLOWANCES
+        if (allowance.explained_by not in allowed or allowance.uncertainty) and report.index not in named:
+            named.add(report.index)
+            seen = (
+                f"{report.process} printed one more ACT line at {seconds(report.time)} s, "
+                f"{format_age(seconds(report.time - rival.begun))} after {rival.host} had taken over"
+            )
+            if allowance.explained_by in allowed and allowance.uncertainty:
+                yield Reason(allowance.uncertainty.code, f"{seen}, but {allowance.uncertainty.message}", hosts)
+                continue
+            advice = "It may have worked without the lease, so check the lease right before each unit of work"
+            yield Reason("late-work-report", f"{seen}, and no pause or stall explains it. {advice}", hosts)
+
+
+def _usual_window_ns(leaderships: Sequence[CandidateLeadership]) -> int:
+    """Returns the median window of the work reports, which is how precisely work can be timed.
+
+    The first report of each leadership is left out, because its window includes the wait for the lease.
+    """
+    windows_ns: list[int] = [
+        report.value.window_ns for leadership in leaderships for report in leadership.work_reports[1:]
+    ]
+    return statistics.median_low(windows_ns or [0])
+
+
+def _spans(table: Table, overlap: Overlap) -> list[Span]:
+    """Returns the parts of an overlap in which both candidates worked. A single report gives a zero-length span."""
+    since, until = overlap.since, overlap.until
+    near = (working(table, host).within(since - LINE_DELAY_NS, until + LINE_DELAY_NS) for host in overlap.hosts)
+    return [(min(max(a, since), until), max(min(b - 1, until), since)) for a, b in reduce(and_, near)]
+
+
+def _length_s(spans: Sequence[Span]) -> float:
+    """Returns the total length of spans given in ns, in seconds."""
+    return seconds(sum(until - since for since, until in spans))
+
+
+def _describe(table: Table, overlap: Overlap, allowance: LeaseAllowance, findings: Findings) -> ViolationRecord:
+    """Builds the finding for an overlap, with its message and its explanation, without recording it."""
+    older, newer = overlap.older, overlap.newer
+    spans, allowance_s = _spans(table, overlap), seconds(allowance.covered_ns)
+    names = [f"{leadership.host} (leading since {seconds(leadership.begun)} s)" for leadership in (older, newer)]
+    message = _describe_overlap(names, names[1], spans)
+    if allowance.explained_by is not None:
+        message += f" because {ALLOWANCES[allowance.explained_by]}"
+    elif allowance_s:
+        message += ", which is longer than the faults explain"
+    if failover := _store_failover_before(table, overlap):
+        message += f" ({failover})"
+    disrupted = table.when("isolated", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
+    if overlap.may_be_turns and not (lease_of(table).probed or allowance.explained_by or disrupted):
+        message += " (if they are just taking turns, print LEAD before each turn)"
+    ops = [older.work_reports[0].index, newer.work_reports[0].index, older.work_reports[-1].index]
+    finding = findings.new(
+        OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=_length_s(spans), allowance_s=allowance_s
+    )
+    if failover:
+        finding.numbers["store_failover_s"] = seconds(failover.time)
+    finding.since, finding.until, finding.spans = overlap.since, overlap.until, spans
+    finding.leader, finding.explained_by = newer.host, allowance.explained_by
+    return finding
+
+
+def _store_failover_before(table: Table, overlap: Overlap) -> StoreFailover | None:
+    """Returns the lock service's failover that led to an overlap, or None if there was none or it is not the cause."""
+    failover = last_failover(table, overlap.since)
+    if failover is None or failover.time < overlap.older.begun:
+        return None
+    is_recent = overlap.since - failover.time <= lease_of(table).failover_deadline_ns
+    own_faults = table.when("isolated", "down", "paused", of=overlap.older.host).sure
+    return failover if is_recent and not own_faults.touches(min(failover.time, overlap.since), overlap.since) else None
+
+
+def _uncertainties(leaderships: Sequence[CandidateLeadership]) -> Iterator[Reason]:
+    """Yields a reason for each unclear leadership, and one if there were too few ACT lines to detect an overlap."""
+    for leadership in leaderships:
+        if leadership.unclear is not None:
+            host, rival = leadership.host, leadership.unclear.host
+            message = (
+                f"{host} resumed working at {seconds(leadership.work_reports[0].time)} s, "
+                f"soon after {rival} had been leader, and may "
+                "never have given up leadership; print LEAD or a token whenever a candidate becomes leader"
+            )
+            yield Reason("tenure-unclear", message, (host, rival))
+    if leaderships and not any(leadership.lasted > leadership.begun for leadership in leaderships):
+        yield Reason(
+            "too-few-work-reports",
+            "no leader printed enough ACT lines to detect an overlap; "
+            "print ACT at least three times from acquiring the lease to releasing it, always with the same token",
+        )
+
+
+# ---- the declaration -------------------------------------------------------------------------------------------------
+
+
+def describe_spans(spans: Sequence[Span]) -> str:
+    """Returns a phrase for how long two candidates both worked as leader, given the spans in ns.
+
+    >>> describe_spans([(0, 250_000_000), (10**9, 10**9)]), describe_spans([(0, 10**9)] * 3)
+    ('for 250 ms and again for a moment', 'for 3.0 s in total, over 3 periods')
+    """
+
+    def length(parts: Sequence[Span]) -> str:
+        return f"for {format_duration(length_s)}" if (length_s := _length_s(parts)) else "for a moment"
+
+    if len(spans) > 2:
+        return f"{length(spans)} in total, over {len(spans)} periods"
+    return " and again ".join(length([span]) for span in spans)
+
+
+def _describe_overlap(names: Sequence[str], newer: str | None, spans: Sequence[Span]) -> str:
+    """Says how long two named candidates were both leader, or, without spans, that the older resumed too late."""
+    if spans:
+        return f"{join_with_and(names)} were both leader {describe_spans(spans)}"
+    older = next((name for name in names if name != newer), "a candidate")
+    return f"{older} resumed working as leader after {newer} had taken over"
+
+
+def _impact(overlap: ViolationRecord) -> str:
+    """Returns the impact sentence for an overlap, without a period."""
+    length_ns = round(overlap.numbers.get("overlap_s", 0) * 1e9)
+    spans = overlap.spans
+    if not spans and (length_ns or not overlap.leader):  # Results of older versions have a length but no spans.
+        spans = [(0, length_ns)]
+    return _describe_overlap(overlap.servers, overlap.leader, spans)
+
+
+def _held(summary: GuaranteeSummary) -> str:
+    """Returns the clause about this guarantee for the summary of a passed run."""
+    stats = summary.result.stats
+    leaderships = plural(stats["tenures"], "leadership period")
+    if "limits" in stats:
+        return f"{leaderships} overlapped only where no lease can prevent it"
+    if stats["overlaps"]:
+        return f"{leaderships} overlapped only within the tolerance"
+    return f"no two candidates were leader at the same time ({leaderships})"
+
+
+def _because(overlap: ViolationRecord) -> str:
+    """Returns a clause such as " because a candidate was paused", or "" if the overlap has no known cause."""
+    if overlap.explained_by in ALLOWANCES:
+        return f" because {ALLOWANCES[overlap.explained_by]}"
+    return " after the lock service failed over" if "store_failover_s" in overlap.numbers else ""
+
+
+def _describe_fenced(summary: GuaranteeSummary) -> str:
+    """Describes the overlaps that no lease could have prevented but fencing tokens make harmless, or returns ""."""
+    if not (overlaps := [finding for finding in summary.result.noted if finding.level == "statistic"]):
+        return ""
+    longest, tokens = max(overlaps, key=OVERLAP.extent), summary.results["fencing-tokens"]
+    fenced = tokens.stats.get("fenced_work_reports") if tokens.valid is True else None
+    rejected = f": it would have rejected {plural(fenced, 'late operation')}" if fenced else ""
+    return (
+        f"{_impact(longest)}{_because(longest)}"
+        f"{f' (one of {len(overlaps)} such overlaps)' if len(overlaps) > 1 else ''}. No lease can prevent this. "
+        f"Make the protected resource check the fencing token{rejected}."
+    )
+
+
+def _describe_slow_pace(summary: GuaranteeSummary) -> str:
+    """Returns a warning if ACT lines were so far apart that an overlap could be missed, or else ""."""
+    if summary.valid is False or not (pace_s := summary.result.stats.get("slow_pace_s")):
+        return ""
+    return f"ACT lines were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
+
+
+OVERLAP = ViolationType(
+    code="overlap",
+    severity="critical",
+    title="two candidates were leader at the same time",
+    impact=lambda phrases: _impact(phrases.worst) + _because(phrases.worst),
+    rank=60,
+    extent=by_number("overlap_s"),
+)
+
+
+GUARANTEE = Guarantee(
+    name="mutual-exclusion",
+    statement="No two candidates work as leader at the same time.",
+    category="safety",
+    check=check,
+    election=THROUGH_LEASE,
+    violation_types=(OVERLAP,),
+    stat_labels={
+        "work_reports": "ACT lines",
+        "tenures": "leadership periods",
+        "overlaps": "overlaps between two leaders",
+        "longest_overlap_s": "longest overlap, including any that is allowed",
+        "slow_pace_s": "typical time between ACT lines",
+        "limits": "overlaps that no lease can prevent",
+        "longest_limit_s": "longest overlap that no lease can prevent",
+    },
+    condition="two leaders at once",
+    held=_held,
+    unharmed=lambda summary: "" if summary.result.findings else "No two candidates were leader at the same time.",
+    remark=lambda summary: f"{_describe_fenced(summary)} {_describe_slow_pace(summary)}".strip(),
+)

@@ -1,0 +1,1 @@
+"""What the controller does with lease candidates during a run."""

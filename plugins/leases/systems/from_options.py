@@ -1,0 +1,276 @@
+"""Generates a lease file from `--store`, `--candidate` and the related command-line options.
+
+Small scripts go in `[files]`, so that a run's folder and its pack include them. Binaries, large folders and possible
+secrets become uploads, which no pack includes; `start` links them into the working directory. The first package of
+`--pypi` gets the setting `version`, for `bisect`. `--lease-time` is a timeout that `--speedup` may divide only if the
+command or one of its scripts names `ONETHRONE_LEASE_S`. Any other candidate may have a lease time of its own.
+
+>>> from pathlib import Path
+>>> options = CandidateOptions("etcd", "python3 -m patroni", pypi=("patroni==4.1.5",))
+>>> written = document(options, Path("/nowhere"))
+>>> written["start"], written["settings"], written["programs"]
+('exec python3 -m patroni', {'version': '4.1.5'}, {'patroni': {'pypi': 'patroni', 'version': '{version}'}})
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import os
+import re
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path, PurePosixPath
+from typing import TypeVar
+
+import tomli_w
+
+from onethrone.harness import Option, UsageError
+from onethrone.harness.systems import notation, programs, registry
+from onethrone.harness.systems.interface import Ensemble, Node, Program
+from onethrone.harness.systems.packages.uploads import IGNORED
+from onethrone.harness.util.formats.toml import Document
+from onethrone.plugins.images import reference
+from onethrone.plugins.leases.systems import file, stores
+from onethrone.plugins.leases.systems.required_files import RequiredFiles, is_script
+from onethrone.plugins.system_files.sources import may_be_secret
+
+Result = TypeVar("Result")
+
+IMAGE = "image"
+"""The key of an image under `[programs]`. In `start`, it stands for the image's entrypoint."""
+SCRIPTS_MAX = 20
+"""Maximum number of scripts in a folder that goes in `[files]`. A larger folder becomes an upload."""
+_SIMPLE_COMMAND = re.compile(r"(?!(?:exec|cd|while|until|for|if|\.) )[\w./-]+(?: [^;&|\n]*)?")
+_MAIN_CLASS = re.compile(r" (?:-cp|-classpath|--class-path) \S+ (?:-\S+ )*(?:\w+\.)*([A-Z][A-Za-z0-9]*)(?!\S)")
+
+
+@dataclasses.dataclass(frozen=True)
+class CandidateOptions:
+    """The command-line options that describe lease candidates. An option that was not given is empty or None."""
+
+    store: str = ""
+    candidate: str = ""
+    lease_s: float | None = None
+    stores: int | None = None
+    pypi: Sequence[str] = ()
+    uploads: Sequence[str] = ()
+    probe: str = ""
+
+
+def document(options: CandidateOptions, folder: Path) -> Document:
+    """Returns the lease file that the options describe, as a TOML document with absolute paths. Raises UsageError.
+
+    `folder` is the user's current directory, in which the files that the commands need are looked up.
+    """
+    needs = RequiredFiles(folder)
+    image, command = _split_image(options.candidate.strip(), folder)
+    start = _add_for_option(Option("candidate"), needs.add_command, f"true {command}".strip() if image else command)
+    if image:
+        start = start.replace("true", IMAGE, 1)  # `true` took the image's place while the arguments were scanned
+    probe = _add_for_option(Option("probe"), needs.add_command, options.probe)
+    for path in options.uploads:
+        _add_for_option(Option("upload"), needs.add_path, path)
+    scripts, builds = split_scripts_and_uploads(needs.paths)
+    uploads = {_upload_key(name, number): (name, path) for number, (name, path) in enumerate(builds.items(), 1)}
+    links = [_link_command(label, name) for label, (name, _) in uploads.items()]
+    packages, version = pypi_programs(options.pypi)
+    if image and packages:
+        raise UsageError(
+            "cannot be used when the candidate is a container image; install the package in the image instead",
+            where=Option("pypi"),
+        )
+    store = checked_store(options, folder)
+    is_timeout = options.lease_s and _reads_lease_time(start, scripts.values())
+    keys = {
+        "name": _system_name({}, re.sub(r"[:@].*", "", image.rpartition("/")[2]))
+        if image
+        else _system_name(needs.paths, start),
+        "store": store,
+        "stores": options.stores,
+        "start": "\n".join([*links, f"exec {start}" if _SIMPLE_COMMAND.fullmatch(start) else start]),
+        "settings": version | ({"lease_s": options.lease_s} if options.lease_s else {}),
+        "shortest_timeouts": is_timeout and {"lease_s": stores.create(store, Ensemble({})).table.shortest_lease_s},
+        "lease": options.lease_s and {"duration_s": "{lease_s}"},
+        "probe": probe and {"command": probe},
+        "files": {name: {"from": str(path)} for name, path in scripts.items()},
+        "programs": ({IMAGE: {"image": image}} if image else {})
+        | packages
+        | {label: {"upload": str(path)} for label, (_, path) in uploads.items()},
+    }
+    return {key: value for key, value in keys.items() if value}
+
+
+def _split_image(candidate: str, folder: Path) -> tuple[str, str]:
+    """Splits `--candidate` into a container image and its arguments, or returns ("", candidate) if it has no image.
+
+    The first word is an image if it is an archive, or if it has a tag or a registry and is not an existing path.
+
+    >>> [_split_image(text, Path("/"))[0] for text in ("op:1.2 -v", "ghcr.io/me/op", "docker://op", "bin/op", "op")]
+    ['op:1.2', 'ghcr.io/me/op', 'op', '', '']
+    """
+    first, _, rest = candidate.partition(" ")
+    path, name = os.path.normpath(folder / os.path.expanduser(first)), first.removeprefix("docker://")
+    if first.endswith((".tar", ".tar.gz", ".tgz")):
+        return path, rest
+    has_tag_or_registry = ":" in first or ("/" in first and re.search(r"\w\.\w|^localhost$", first.partition("/")[0]))
+    if has_tag_or_registry and reference.parse(name) and not os.path.exists(path):
+        return name, rest
+    return "", candidate
+
+
+def _reads_lease_time(start: str, scripts: Iterable[Path]) -> bool:
+    """Returns True if the command has `{lease_s}`, or if it or one of its scripts mentions ONETHRONE_LEASE_S."""
+    name = "ONETHRONE_LEASE_S"
+    with contextlib.suppress(OSError):  # validating the generated file reports an unreadable script
+        return name in start or "{lease_s}" in start or any(name.encode() in path.read_bytes() for path in scripts)
+    return False
+
+
+def checked_store(options: CandidateOptions, folder: Path) -> str:
+    """Validates `--store` and `--stores`, and returns the former with any file path made absolute.
+
+    Raises UsageError.
+    """
+    store = options.store
+    if store not in stores.names():
+        store = registry.compose_file_in(store)
+        registry.refuse_kubernetes(store, folder)
+    store = notation.with_files(store, lambda name: os.path.normpath(folder / name))
+    if problem := file.store_problem(store):
+        raise UsageError(problem, where=Option("store"))
+    if problem := file.count_problem(store, options.stores):
+        raise UsageError(problem, where=Option("stores"))
+    # Creating the lock service validates its settings and its number of servers.
+    count = options.stores or stores.usual_servers(store)
+    stores.create(store, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in range(1, count + 1)}))
+    return store
+
+
+def relative_to(folder: Path, written: Document) -> Document:
+    """Returns a generated document with its paths relative to `folder`, so that it can be checked into a repository."""
+
+    def relative(path: str) -> str:
+        return os.path.relpath(path, folder.resolve())
+
+    def entries(table: str, key: str) -> Document:
+        return {name: own | {key: relative(own[key])} if key in own else own for name, own in written[table].items()}
+
+    tables = {
+        table: entries(table, key) for table, key in (("files", "from"), ("programs", "upload")) if table in written
+    }
+    return written | tables | {"store": notation.with_files(written["store"], relative)}
+
+
+def to_toml(written: Document) -> bytes:
+    """Returns a generated document as UTF-8 TOML, with a heading comment. Raises UsageError if it cannot be encoded."""
+    heading = "# Candidates that compete for a lease. docs/leases.md describes every key.\n"
+    try:
+        return (heading + tomli_w.dumps(written, multiline_strings=True)).encode()
+    except UnicodeEncodeError:
+        raise UsageError("the candidate's command and its paths must be valid UTF-8") from None
+
+
+def _add_for_option(option: Option, add: Callable[[str], Result], text: str) -> Result:
+    """Returns `add(text)` for an option's value. Raises UsageError for `option` if that fails or `text` has a NUL."""
+    try:
+        if "\0" in text:
+            raise UsageError("cannot contain a null character")
+        return add(text)
+    except UsageError as error:
+        raise UsageError(error.texts["message"], where=option, remedy=error.texts["remedy"]) from None
+
+
+def split_scripts_and_uploads(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
+    """Splits the required paths into (scripts for `[files]`, uploads), each keyed by its path on the hosts.
+
+    Possible secrets always become uploads. A path inside an uploaded folder is left out.
+    """
+    scripts: dict[str, Path] = {}
+    builds: dict[str, Path] = {}
+    for name, path in paths.items():
+        if path.is_dir():
+            inside = _scripts_in_folder(path)
+        elif is_script(path):
+            inside = [path]
+        else:
+            inside = []
+        is_private = path.parent.name.startswith(".") or any(map(may_be_secret, [path, *inside]))  # ~/.kube/config
+        if inside and not is_private:
+            scripts |= {str(PurePosixPath(name, script.relative_to(path))): script for script in inside}
+        else:
+            builds[name] = path
+
+    def outside_uploads(entries: Mapping[str, Path]) -> dict[str, Path]:
+        above = {name: set(map(str, PurePosixPath(name).parents)) for name in entries}
+        return {name: path for name, path in entries.items() if above[name].isdisjoint(builds)}
+
+    return outside_uploads(scripts), outside_uploads(builds)
+
+
+def _scripts_in_folder(folder: Path) -> list[Path]:
+    """Returns the files in a folder if it holds only a few scripts, without links or dotfiles. Otherwise returns []."""
+    paths = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
+    are_plain = not any(path.is_symlink() or "/." in f"/{path.relative_to(folder)}" for path in paths)
+    return paths if len(paths) <= SCRIPTS_MAX and are_plain and all(map(is_script, paths)) else []
+
+
+def _files_below(folder: Path) -> Iterator[Path]:
+    """Yields the files and symbolic links below a folder in sorted order, without the folders that uploads ignore."""
+    for parent, folders, names in os.walk(folder):
+        folders[:] = sorted(name for name in folders if name not in IGNORED)
+        links = [name for name in folders if os.path.islink(os.path.join(parent, name))]
+        yield from (Path(parent, name) for name in sorted([*names, *links]))
+
+
+def _upload_key(name: str, number: int) -> str:
+    """Returns the key in `[programs]` for the upload at the path `name`. `number` keeps generated keys unique.
+
+    A simple name is kept as it is, because Node.js looks for `node_modules` by name.
+    """
+    plain = re.sub(r"[^\w.+-]", "_", PurePosixPath(name).name, flags=re.ASCII)[:80]
+    return plain if plain == name and not plain.startswith((".", "-", "+")) else f"upload{number}-{plain}".rstrip("-")
+
+
+def _link_command(label: str, name: str) -> str:
+    """Returns the shell command that links the upload `label` to the path `name` in the working directory."""
+    if name == ".":
+        return f"ln -sfn {{programs}}/{label}/* ."
+    folder = os.path.dirname(name)
+    mkdir = f"mkdir -p -- {shlex.quote(folder)}; " if folder else ""
+    return f"{mkdir}ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
+
+
+def pypi_programs(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
+    """Converts `--pypi` requirements to (entries of `[programs]`, settings). Raises UsageError for an invalid one.
+
+    The version of the first package becomes the setting `version`.
+    """
+    entries: dict[str, dict[str, str]] = {}
+    settings: dict[str, str | float] = {}
+    for requirement in requirements:
+        package, equals, version = (part.strip() for part in requirement.partition("=="))
+        name = package.partition("[")[0]
+        if (
+            not package
+            or (equals and not version)
+            or any(programs.problems(Program(name, pypi=package, version=version)))
+        ):
+            raise UsageError(f"must be NAME or NAME==VERSION, not {requirement!r}", where=Option("pypi"))
+        if name in entries:
+            raise UsageError(f"{name} is given twice", where=Option("pypi"))
+        if not entries:
+            # The first package takes its version from the setting `version`, so that `bisect` can vary it.
+            settings["version"] = version
+            version = "{version}"
+        entries[name] = {"pypi": package} | ({"version": version} if version else {})
+    return entries, settings
+
+
+def _system_name(paths: Mapping[str, Path], start: str) -> str:
+    """Returns a name for the system: the command's Java main class, the first of its `paths`, or its program."""
+    if main := _MAIN_CLASS.search(start):
+        return main[1][:24]
+    first = next(iter(paths.values()), Path(start.partition(" ")[0] if _SIMPLE_COMMAND.fullmatch(start) else ""))
+    return re.sub(r"[^A-Za-z0-9_-]+", "-", first.stem)[:24].strip("-_") or "candidate"

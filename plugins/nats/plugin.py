@@ -1,0 +1,24 @@
+"""Declares the plug-in `nats` (`onethrone.plugin`)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from onethrone.extension import Named
+from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.harness.systems.interface import System
+
+
+def _system() -> type[System]:
+    from onethrone.plugins.nats.system import Nats
+
+    return Nats
+
+
+PLUGIN = Plugin(
+    name="nats",
+    summary="Tests NATS JetStream.",
+    systems=(Named("nats", _system),),
+)

@@ -1,0 +1,1 @@
+"""Gives pytest tests a live cluster."""

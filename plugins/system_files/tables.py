@@ -1,0 +1,441 @@
+"""The format of a TOML system. docs/system-files.md describes every key.
+
+id = "{host}"                                 # how the servers refer to each other
+start = "thingd --me {id} --peers {peers}"    # runs for as long as the server does
+
+[peers]
+format = "{id}={address}:7000"
+separator = ","
+
+[patterns]                                    # match the output of `start`, or of the command under [poll]
+leads = 'became leader of term (?P<epoch>\\d+)'
+follows = '(?P<leader>\\w+) leads term (?P<epoch>\\d+)'
+no_leader = 'election begins'
+
+[guarantees]
+unique-leader = "always"
+convergence = "10s"
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta
+
+from onethrone.checker.model.replication import Replication
+from onethrone.checker.model.schema import KnownLimit, LookupTimes
+from onethrone.checker.text.vocabulary import Word
+from onethrone.harness.systems.interface import BOOT_DEADLINE_S, DesignedExit, Port
+from onethrone.harness.systems.oldest_releases import OldestRelease
+from onethrone.harness.systems.thresholds import Threshold
+from onethrone.harness.util.formats import durations
+from onethrone.plugins.system_files import patterns
+from onethrone.plugins.system_files.placeholders import fill
+
+Texts = tuple[str, ...]
+Patterns = tuple[Any, ...]
+"""The alternative patterns of one key. Once the file is validated, each is a `patterns.Source`."""
+
+SERVER_COMMANDS = ("start", "ready", "init", "join", "after_start", "step_down")
+"""The top-level keys whose values are shell commands."""
+
+
+class PeersTable(msgspec.Struct, frozen=True):
+    """The `[peers]` table: how `{peers}` and `{others}` format each server, and the separator between servers."""
+
+    format: str = "{address}"
+    separator: str = ","
+
+    def values_on(self, host: str, by_host: Mapping[str, dict[str, str]]) -> dict[str, str]:
+        """Returns the placeholder values of `host` from `by_host`, if it has any, plus `{peers}` and `{others}`.
+
+        `{peers}` lists all hosts in `by_host`, and `{others}` lists all except `host`.
+        """
+        peers = {name: fill(self.format, values) for name, values in by_host.items()}
+        others = (peer for name, peer in peers.items() if name != host)
+        lists = {"peers": self.separator.join(peers.values()), "others": self.separator.join(others)}
+        return by_host.get(host, {}) | lists
+
+
+class ServiceTable(msgspec.Struct, frozen=True):
+    """An entry of `[services]`: a supporting process, such as a DCS or a proxy, that runs on its own hosts."""
+
+    start: str = ""
+    count: Annotated[int, Meta(ge=0, le=9)] | None = None
+    """The number of instances, named NAME1, NAME2 and so on. By default there is one instance, named NAME."""
+    port: Port | None = None
+    """The port that the service's placeholder appends to the name of each instance."""
+    peers: PeersTable = PeersTable()
+    """The format of `{peers}` and `{others}`, which list the instances of this service."""
+    servers: PeersTable = PeersTable()
+    """The format of `{servers}`, which lists the servers under test."""
+
+
+class PatternsTable(msgspec.Struct, frozen=True):
+    """The `[patterns]` table, which matches log lines. If a key has several patterns, any of them may match."""
+
+    leads: Patterns = ()
+    follows: Patterns = ()
+    no_leader: Patterns = ()
+    steps_down: Patterns = ()
+    epoch: Patterns = ()
+    votes: Patterns = ()
+    alias: Patterns = ()
+    error: Patterns = ()
+
+    def by_key(self) -> dict[str, Patterns]:
+        """Returns the patterns of each key that has any."""
+        return {key: getattr(self, key) for key in patterns.FIELDS if getattr(self, key)}
+
+
+class PollTable(PatternsTable, frozen=True):
+    """The `[poll]` table: a status command that runs repeatedly, and the patterns that match its output."""
+
+    command: str = ""
+    every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
+    driver: bool = False
+    """True if the command is a long-running process that answers each input line with one output line."""
+
+
+class InForceTable(msgspec.Struct, frozen=True):
+    """The `[in_force]` table: a command that prints the effective settings of a server that Onethrone did not
+    configure.
+    """
+
+    command: str = ""
+    services: bool = False
+    """Whether the command also runs on the hosts of the Compose services that are not cluster members."""
+    names: dict[str, str] = msgspec.field(default_factory=dict)
+    """Maps each setting to its name in the servers' own configuration, for use in messages."""
+
+
+class ImportsTable(PatternsTable, frozen=True):
+    """The `[imports]` table: extra patterns for `onethrone import`, which has only the logs to go by."""
+
+    hears: Patterns = ()
+    remembers: Patterns = ()
+    echoes: Patterns = ()
+    misses: Patterns = ()
+    sees: Patterns = ()
+    unrelated: Patterns = ()
+    recognize: Patterns = ()
+    writer: Patterns = ()
+    names: Patterns = ()
+    cluster: Patterns = ()
+    group: Patterns = ()
+    version: Patterns = ()
+    started: Patterns = ()
+    stopped: Patterns = ()
+    symptoms: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The patterns for each kind of symptom, such as a slow disk."""
+    quorum: bool = True
+    """False if the leader needs no quorum of followers, because it holds a lock in an external service."""
+    voter: str = ""
+    """A pattern for a line that only voting members log. By default, every server that logs a role is a voter."""
+    restarts_itself: bool = False
+    """Whether a single process may log its startup message more than once."""
+    standing_leader: bool = True
+    """False if the servers elect a leader only for a single task, as Sentinels do for one failover."""
+    sharded: bool = False
+    """Whether a cluster has several shards, each with its own primary."""
+    decided_by: Texts = ()
+    """The log formats of the systems that can coordinate this system's failover, such as a DCS."""
+
+    def by_key(self) -> dict[str, Patterns]:
+        """Returns the patterns of each key that has any, followed by the patterns of each kind of symptom."""
+        keys = (*patterns.FIELDS, *patterns.IMPORT_FIELDS)
+        symptoms = {kind: tuple(self.symptoms[kind]) for kind in patterns.SYMPTOM_FIELDS if kind in self.symptoms}
+        return {key: getattr(self, key) for key in keys if getattr(self, key)} | symptoms
+
+
+class StoredTable(msgspec.Struct, frozen=True):
+    """The `[stored]` table: a command that prints a stopped server's persisted epoch and vote, and its patterns."""
+
+    command: str = ""
+    epoch: Patterns = ()
+    votes: Patterns = ()
+
+    def by_key(self) -> dict[str, Patterns]:
+        """Returns the patterns of each key that has any."""
+        return {key: getattr(self, key) for key in ("epoch", "votes") if getattr(self, key)}
+
+
+class ClientsTable(msgspec.Struct, frozen=True):
+    """The `[clients]` table: commands that write and read integers. Each runs on the host of the server it queries."""
+
+    command: str = ""
+    """A long-running client (a driver) that answers each request with one line. It replaces the commands below."""
+    proxy: str = ""
+    """The NAME:PORT of a proxy in front of the primary. An extra driver gets it in ONETHRONE_VIA, to test the proxy."""
+    read_mode: str = ""
+    """The system's own name for the consistency level of these reads. The report shows it."""
+    committed_reads: bool = False
+    """Whether reads return only committed values. If so, `durability` also covers every value that was read."""
+    write: str = ""
+    read: str = ""
+    read_all: str = ""
+    append: str = ""
+    """Appends `{value}` to the list `{key}` and prints the list; a value of 0 only reads. `linearizable` needs it."""
+    not_written: tuple[int, ...] = ()
+    """Exit codes that mean the server rejected the request. After any other failure, the outcome is unknown."""
+    port: Port = 7099
+    """A free port on each host's loopback address. The controller uses it to run these commands."""
+
+
+class MembershipTable(msgspec.Struct, frozen=True):
+    """The `[membership]` table: commands that list, add and remove members. `Reconfiguration` describes the rest."""
+
+    list: str = ""
+    add: str = ""
+    remove: str = ""
+    add_learner: str = ""
+    promote: str = ""
+    start: str = ""
+    """The command that runs a newly added server. It replaces the top-level `start`."""
+    starts_first: bool = True
+    replacement: Literal["add-first", "remove-first"] = "add-first"
+    same_host: bool = True
+    removes_leader: bool = True
+    settle_s: Annotated[float, Meta(ge=0, le=3600)] = 0.0
+
+
+class AsStoreTable(msgspec.Struct, frozen=True):
+    """The `[as_store]` table: how candidates use this system as their lock service (see
+    `plugins.leases.systems.stores`).
+    """
+
+    port: Port | None = None
+    """The port that candidates connect to. Default: the first entry of `ports`."""
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Settings that have a different default in a lock service, such as the listen address."""
+    env: dict[str, str] = msgspec.field(default_factory=dict)
+    """Environment variables for each candidate."""
+    files: dict[str, str] = msgspec.field(default_factory=dict)
+    """Files to create in each candidate's working directory, as a map from name to content."""
+    replicated: bool = True
+    """False if the lock service can only run on a single server."""
+    servers: Annotated[int, Meta(ge=1, le=9)] | None = None
+    """The default number of servers. Default: 3 for a primary with replicas, and otherwise 1."""
+    spread: bool = False
+    """True if each candidate gets the address of only one server, instead of all addresses."""
+    lease_s: Annotated[float, Meta(gt=0, le=3600)] = 10.0
+    """The lease duration to assume if the user does not give one."""
+    shortest_lease_s: Annotated[int, Meta(ge=1, le=3600)] = 1
+    """The shortest lease to which `--speedup` may reduce that of a `--candidate`."""
+    failover_leases: Annotated[float, Meta(ge=1, le=100)] = 3.0
+    failover_margin_s: Annotated[float, Meta(ge=0, le=3600)] = 10.0
+    """The default failover deadline is `failover_leases` lease durations plus this margin."""
+    expires: bool = True
+    """False if an isolated holder may keep its lock forever. Missing the default deadline is then only a warning."""
+    volatile: bool = False
+    """True if the lock service loses its locks when a server restarts."""
+
+
+class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An entry of `[[exits]]`: a case in which the server exits by design. `DesignedExit` describes the keys."""
+
+    faults: Texts = ()
+    status: int | None = None
+    line: str = ""
+
+    def designed_exit(self) -> DesignedExit:
+        """Converts this entry to a `DesignedExit`. Raises ValueError if it is invalid."""
+        return DesignedExit(faults=self.faults, status=self.status, line=self.line)
+
+
+class AssumedTable(msgspec.Struct, frozen=True):
+    """The `[assumed]` table: what Onethrone detected on the running servers. Onethrone writes this table itself."""
+
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The members' effective settings, such as timeouts, under the names that the built-in system uses."""
+    inferred: Texts = ()
+    """The settings that are only a guess. The file's own `[settings]` can confirm or correct them."""
+    no_deadlines: str = ""
+    """Why no deadlines could be derived. Empty if they could."""
+    unreadable: bool = False
+    """True if the deadlines are missing because the settings could not be read."""
+    no_clients: str = ""
+    """Why the built-in clients cannot be used. Empty if they can."""
+    no_restart: str = ""
+    """Why a killed member would not be able to restart. Empty if it would."""
+    login: Annotated[int, Meta(ge=0)] = 0
+    """Which set of credentials in the Compose file the clients use, counted from 1. 0 means that they need none."""
+    ports: tuple[Port, ...] = ()
+    """The ports that the members use to talk to each other."""
+    client_ports: dict[str, Port] = msgspec.field(default_factory=dict)
+    """The client port of each member."""
+    status_ports: dict[str, Port] = msgspec.field(default_factory=dict)
+    """The port on which each member reports its status."""
+    coordinators: Texts = ()
+    """The services that coordinate failover, if the members do not elect a leader themselves."""
+    names: dict[str, Texts] = msgspec.field(default_factory=dict)
+    """The names by which each member is known to its peers."""
+    ineligible: Texts = ()
+    """The members that are never promoted."""
+    ineligible_setting: str = ""
+    """The name of the setting that makes those members ineligible."""
+    untested_settings: Texts = ()
+    """The settings that are on, but that no run can test."""
+    uneven: dict[str, Texts] = msgspec.field(default_factory=dict)
+    """Maps each setting that differs, by the servers' own name for it, to the hosts on which it is off or lower."""
+    without_data: Texts = ()
+    """The members that vote but hold no data. No clients connect to them."""
+    learners: Texts = ()
+    """The members that do not vote."""
+    delays_s: dict[str, Annotated[float, Meta(gt=0, lt=1e9)]] = msgspec.field(default_factory=dict)
+    """The delay of each delayed replica."""
+    unformed: bool = False
+    """True if the cluster has not been initialized yet. The built-in system's `init` command then initializes it."""
+    group: str = ""
+    """The group to check, in a system that has a leader for each group."""
+    events: Texts = ()
+    """The events of the built-in system that appear in the members' logs."""
+    notes: Texts = ()
+    """Other things that the user should know, such as a second cluster in the Compose file."""
+
+
+class SystemFile(msgspec.Struct, frozen=True):
+    """The top level of a system file."""
+
+    start: str = ""
+    compose: str = ""
+    """A Compose file. Its services replace `start` (see `plugins.compose.system`)."""
+    members: Texts = ()
+    """The Compose services that are members of the cluster, in host order."""
+    system: str = ""
+    """The built-in system that the members run, given as the name of its log format."""
+    assumed: AssumedTable | None = None
+    witnesses: Texts = ()
+    """The servers that vote but store no data (see `plugins.system_files.roles`)."""
+    learners: Texts = ()
+    """The servers that store data but do not vote."""
+    delayed_replicas: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The servers that apply writes late on purpose, each with its delay."""
+    ready: str = ""
+    """A health check. A server counts as started once it succeeds, or by default once it first reports its state."""
+    init: str = ""
+    """Initializes the cluster. It runs once, on server 1, and every server gets its output in the file `init.out`."""
+    join: str = ""
+    """Runs once on each of the other servers, one at a time, after `init`."""
+    after_start: str = ""
+    """Runs after `init` and after every restart. The server counts as started only once it has succeeded."""
+    step_down: str = ""
+    """Asks the server on this host to give up its leadership."""
+    data_dir: str = ""
+    """The data directory, relative to the working directory. Disk faults are injected there."""
+    log_files: Texts = ()
+    """The server's log files. Their lines are read as if the server had printed them."""
+    name: str = ""
+    """Defaults to the name of the file."""
+    title: str = ""
+    """The display name in reports. The version is appended to it."""
+    id: str = "{host}"
+    aliases: Texts = ()
+    """Other names by which a server appears in logs and status output."""
+    epoch_word: Word = "epoch"
+    leader_word: Word = "leader"
+    follower_word: Word = "follower"
+    user: str = "nobody"
+    """The user that runs all commands."""
+    ports: tuple[Port, ...] = ()
+    """The TCP ports that the servers use to talk to each other."""
+    url: str = ""
+    """The connection string that an application gets in ONETHRONE_URL. `{servers}` lists each member's HOST:PORT."""
+    detect_s: Annotated[float, Meta(gt=0, le=86_400)] = 5.0
+    """How many seconds the servers need to detect that their leader has failed."""
+    detection_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
+    """The shortest loss of contact that can trigger an election, in seconds. Default: half of `detect_s`."""
+    boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_DEADLINE_S
+    """The boot deadline: how many seconds a server may take to start."""
+    lookups: LookupTimes = LookupTimes()
+    """The server's DNS timeout, and how long it caches DNS answers."""
+    skew_clock: bool = True
+    """False disables the `clock` fault. Use it for a system that requires accurate clocks."""
+    survives_power_cut: bool = False
+    """True if the servers fsync all that they acknowledge. Random schedules then include `power-cut`, which needs
+    `data_dir`.
+    """
+    automatic_handover: bool = False
+    """True if the system moves its leader on purpose, because of priorities or balancing."""
+    known_limits: tuple[KnownLimit, ...] = ()
+    """Gray failures under which the system is known to lose its leader or to stop serving."""
+    settings: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The value of each setting: its default, unless the run overrides it."""
+    refusals: dict[str, str] = msgspec.field(default_factory=dict)
+    """Error messages for invalid values, by setting. Each has a `when` condition, so this is empty for valid values."""
+    shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The timeout settings that `--speedup` shortens, each with its minimum (see `harness.systems.timeouts`)."""
+    lowest_thresholds: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The settings that `--low-thresholds` lowers, each with its minimum (see `harness.systems.thresholds`)."""
+    thresholds_since: str = ""
+    """The first `version` that has the settings in `lowest_thresholds`. Empty if all versions have them."""
+    oldest_releases: tuple[OldestRelease, ...] = ()
+    """The oldest supported release of each product (`harness.systems.oldest_releases`)."""
+    snapshot_writes: Annotated[int, Meta(ge=0)] = 0
+    """How many writes a follower must miss before it needs a snapshot. 0 means unknown."""
+    programs: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The programs that the commands need on the hosts, as a map from name to `Program`."""
+    files: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Files to create in the working directory before the first start. Each is its content, or a `Path` to copy."""
+    peers: PeersTable = PeersTable()
+    in_force: InForceTable = InForceTable()
+    poll: PollTable = PollTable()
+    patterns: PatternsTable = PatternsTable()
+    imports: ImportsTable = msgspec.field(default_factory=ImportsTable)
+    log_format: str = ""
+    """A built-in log format. Its `[patterns]` and `[imports]` are added after those of this file."""
+    events: dict[str, Any] = msgspec.field(default_factory=dict)
+    """The log events that can trigger a fault, as a map from name to `EventLines`."""
+    promotion_refused: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Maps a setting to the pattern with which a replica says that the setting forbids its promotion."""
+    exits: tuple[ExitTable, ...] = ()
+    stored: StoredTable = StoredTable()
+    clients: ClientsTable | None = None
+    membership: MembershipTable | None = None
+    services: dict[str, Any] = msgspec.field(default_factory=dict)
+    """Supporting services, as a map from name to `ServiceTable`."""
+    replication: Replication | None = None
+    as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
+    guarantees: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    @property
+    def thresholds(self) -> dict[str, Threshold]:
+        """The `Threshold` annotation for each setting in `lowest_thresholds`."""
+        return {name: Threshold(lowest, self.thresholds_since) for name, lowest in self.lowest_thresholds.items()}
+
+    @property
+    def confirmed(self) -> dict[str, Any]:
+        """The non-empty values in `[settings]` with which the user confirms or overrides a guess in `[assumed]`."""
+        names = self.assumed.inferred if self.assumed else ()
+        return {name: self.settings[name] for name in names if self.settings.get(name)}
+
+    @property
+    def poll_patterns(self) -> dict[str, Patterns]:
+        """The patterns for a poll's output. A `[poll]` table without patterns uses `[patterns]`, except `error`."""
+        if own := self.poll.by_key():
+            return own
+        return {key: sources for key, sources in self.patterns.by_key().items() if self.poll.command and key != "error"}
+
+    @property
+    def log_patterns(self) -> dict[str, Patterns]:
+        """The patterns for the server's log lines: those in `[patterns]` that `[poll]` does not use."""
+        taken = () if self.poll.by_key() else self.poll_patterns
+        return {key: sources for key, sources in self.patterns.by_key().items() if key not in taken}
+
+    def sources(self, *keys: str) -> list[Any]:
+        """Returns all patterns for these keys, from both `[patterns]` and `[poll]`."""
+        return [source for table in (self.patterns, self.poll) for key in keys for source in getattr(table, key)]
+
+    def deadline_s(self, guarantee: str) -> float | None:
+        """Returns the deadline that the file declares for a guarantee, in seconds, or None if it declares none."""
+        return declared_s(self.guarantees.get(guarantee))
+
+
+def declared_s(value: Any) -> float | None:
+    """Converts a value of `[guarantees]`, such as "10s" or 10, to seconds. Returns None if it is not a duration."""
+    if isinstance(value, str):
+        return durations.seconds(value)
+    return float(value) if type(value) in (int, float) and 0 < value < 1e9 else None

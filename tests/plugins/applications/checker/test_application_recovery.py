@@ -1,0 +1,387 @@
+"""An application must work again soon after a failover, and the run waits long enough to find out whether it does."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.live.certain_failures import certain_failures
+from onethrone.checker.live.watch import ConvergenceWatch
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.explanation import explanation_of
+from onethrone.plugins.applications.checker.downtime_text import describe_downtime
+from onethrone.plugins.applications.checker.requests import FIRST_PROCESS, NOT_SENT
+from tests.checker.history_builder import delay_ok, partition
+from tests.checker.primary_builder import PrimaryHistoryBuilder
+
+FAULT_S, PROMOTED_S, NEVER = 30, 34, 9999
+"""The failover deadline is 10 s, so an application that is down from `FAULT_S` on has until 100 s."""
+
+Answer = tuple[str | None, float]
+"""A request's error, or None if it succeeds, and how many seconds it takes."""
+Behavior = Callable[[float], Answer]
+OK: Answer = (None, 0.01)
+
+
+def failover(
+    how: str = "kill", healed_s: float | None = None, end_s: int = 120, run: Any = None, **entry: Any
+) -> PrimaryHistoryBuilder:
+    """n2 replaces n1, which a fault of the type `how` takes down. The built-in clients write until `end_s`."""
+    services = {
+        "api": {"sid": 20, "role": "service", "name": "api", "used_by": []},
+        "lb": {"sid": 21, "role": "service", "name": "lb", "used_by": ["api"] if entry.pop("has_proxy", 0) else []},
+    }
+    applications = {"api": {"kind": "http", "host": "api", **entry}}
+    builder = PrimaryHistoryBuilder(run={"ensemble": services, "applications": applications, **(run or {})})
+    builder.writes("n1", 1, 1, FAULT_S)
+    builder.fault("f1", how, [{"down": ["n1"]}], FAULT_S, healed_s)
+    builder.stopped("n1", FAULT_S + 0.01)
+    builder.promote("n2", PROMOTED_S)
+    builder.writes("n2", 100, PROMOTED_S, end_s + 2)
+    if healed_s:
+        builder.started("n1", healed_s + 0.01)
+        builder.streams("n1", "n2", healed_s + 0.5)
+    return builder
+
+
+def send(builder: PrimaryHistoryBuilder, behavior: Behavior, end_s: float = 120, is_program: bool = False) -> None:
+    """Adds five requests a second. A program gets its next request only once it has answered."""
+    time, process = 1.0, FIRST_PROCESS
+    while time < end_s + 2:
+        error, took_s = behavior(time)
+        builder.add(process, "invoke", "app-read", at=time, via="api")
+        if took_s < NEVER:
+            builder.add(process, "info" if error else "ok", "app-read", at=time + took_s, via="api", error=error)
+        time, process = round(time + 0.2 + (took_s if is_program else 0), 3), process + 1
+
+
+def down_until(back_s: float, error: str = "HTTP 500", took_s: float = 0.01) -> Behavior:
+    return lambda time: (error, took_s) if FAULT_S <= time < back_s else OK
+
+
+def failing(share: float, before: float = 0.0) -> Behavior:
+    """Down during the failover. Requests fail at random: the share `before` until then, and `share` afterward."""
+    rng = random.Random(1)
+
+    def answer(time: float) -> Answer:
+        is_failing = FAULT_S <= time < PROMOTED_S or rng.random() < (before if time < FAULT_S else share)
+        return ("read-only transaction", 0.01) if is_failing and time > 1 else OK
+
+    return answer
+
+
+def checked(builder: PrimaryHistoryBuilder, behavior: Behavior, folder: Path, end_s: int = 120, **how: Any) -> Verdict:
+    send(builder, behavior, end_s, **how)
+    builder.phase("majority", end_s)
+    builder.phase("everyone", end_s + 1)
+    builder.phase("end", end_s + 2)
+    builder.end(end_s + 15)
+    return builder.check(folder)
+
+
+def summary(verdict: Verdict) -> tuple[object, list[str]]:
+    """Returns the validity of `application-recovery`, and the codes of its findings."""
+    (result,) = (result for result in verdict.results if result.name == "application-recovery")
+    return result.valid, [finding.code for finding in result.findings]
+
+
+PASSED: tuple[object, list[str]] = (True, [])
+INCONCLUSIVE: tuple[object, list[str]] = ("unknown", [])
+SLOW, STUCK = (True, ["slow-reconnect"]), (False, ["did-not-reconnect"])
+
+
+@pytest.mark.parametrize(
+    ("how", "healed_s", "back_s", "expected", "advice"),
+    [
+        ("kill", 110, 98, PASSED, ""),
+        ("kill", 110, 104, SLOW, "Look the leader up again"),
+        ("kill", 110, 112, STUCK, "Look the leader up again"),
+        ("host-kill", 110, 112, SLOW, "socket timeout"),
+        ("kill", 40, NEVER, STUCK, "read-only"),
+        ("kill", 40, 110, SLOW, "read-only"),
+        ("kill", 80, NEVER, ("unknown", ["slow-reconnect"]), "read-only"),
+    ],
+    ids=["in time", "late", "until the old one is back", "silent", "healed", "late after healing", "no time"],
+)
+def test_a_missed_deadline_fails_the_run_only_if_nothing_excuses_it(
+    how: str, healed_s: int, back_s: int, expected: object, advice: str, tmp_path: Path
+) -> None:
+    builder = failover(how, healed_s)
+    verdict = checked(builder, down_until(back_s), tmp_path)
+    assert summary(verdict) == expected
+    for finding in verdict.findings:
+        assert (finding.application, finding.since) == ("api", FAULT_S * 10**9)
+        assert advice in finding.advice
+        assert "'HTTP 500'" in finding.message
+        assert "api is responsible" in finding.message
+        assert "api was down for" in str(explanation_of(builder.ops, verdict))
+
+
+@pytest.mark.parametrize(("now_s", "expected"), [(108, []), (115, ["did-not-reconnect"])])
+def test_during_the_run_it_has_not_failed_while_it_could_still_be_merely_slow(now_s: int, expected: list[str]) -> None:
+    builder = failover("kill", healed_s=110)
+    send(builder, down_until(NEVER))
+    so_far = [op for op in builder.ops if op.time <= now_s * 10**9]
+    assert [failure.code for failure in certain_failures(so_far, now_s * 10**9)] == expected
+
+
+def test_it_is_enforced_without_a_failover_deadline_or_built_in_clients(tmp_path: Path) -> None:
+    builder = failover(healed_s=40, run={"unjudged": ["convergence", "durability", "unique-leader"]})
+    builder.entries = [entry for entry in builder.entries if entry[2].f != "create"]
+    verdict = checked(builder, down_until(NEVER), tmp_path)
+    assert summary(verdict) == STUCK
+    assert "application_responsible" not in verdict.violations[0].numbers
+    assert verdict.applications[0].outages[0].cluster_recovered_at == PROMOTED_S * 10**9
+
+
+@pytest.mark.parametrize(("end_s", "expected"), [(180, ("unknown", ["slow-reconnect"])), (230, STUCK)])
+def test_after_a_silent_fault_tcp_first_gets_time_to_retransmit(end_s: int, expected: object, tmp_path: Path) -> None:
+    builder = failover("host-kill", 95, end_s, kind="program")
+    verdict = checked(builder, down_until(NEVER, took_s=NEVER), tmp_path, end_s, is_program=True)
+    assert summary(verdict) == expected
+    assert "its requests hung" in verdict.findings[0].message
+
+
+@pytest.mark.parametrize(
+    ("effects", "expected"),
+    [
+        (partition("api", "n2"), PASSED),
+        ([{"down": ["lb"]}], PASSED),
+        ([{"paused": ["api"]}], PASSED),
+        ([{"down": ["d1", "d2"]}], PASSED),
+        ([{"down": ["d1"]}], SLOW),
+        (partition("api", "n1"), SLOW),
+    ],
+)
+def test_only_a_fault_on_the_route_to_the_new_primary_stops_the_timer(
+    effects: Any, expected: object, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40, has_proxy=True)
+    builder.hit(effects, 41, 105)
+    assert summary(checked(builder, down_until(110), tmp_path)) == expected
+
+
+@pytest.mark.parametrize(
+    ("share", "before", "expected"), [(0.15, 0, STUCK), (0.5, 0.05, STUCK), (0.05, 0.05, PASSED), (0.01, 0, PASSED)]
+)
+def test_a_pool_with_broken_connections_has_not_recovered_but_usual_errors_are_fine(
+    share: float, before: float, expected: object, tmp_path: Path
+) -> None:
+    verdict = checked(failover(healed_s=40), failing(share, before), tmp_path)
+    assert summary(verdict) == expected
+    outage = verdict.applications[0].outages[-1]
+    if expected == STUCK:
+        assert "% of its requests" in verdict.headline
+        assert outage.failed_share == pytest.approx(share, abs=0.07)
+    else:
+        assert outage.until < (PROMOTED_S + 3) * 10**9
+
+
+@pytest.mark.parametrize(("down_s", "up_s", "expected"), [(50, 8, SLOW), (8, 50, PASSED)])
+def test_brief_service_between_long_outages_is_no_recovery(
+    down_s: int, up_s: int, expected: object, tmp_path: Path
+) -> None:
+    def behavior(time: float) -> Answer:
+        is_down = FAULT_S <= time < 190 and (time - FAULT_S) % (down_s + up_s) < down_s
+        return ("HTTP 500", 0.01) if is_down else OK
+
+    assert summary(checked(failover(healed_s=40, end_s=200), behavior, tmp_path, 200)) == expected
+
+
+def test_late_answers_neither_end_nor_prolong_an_outage(tmp_path: Path) -> None:
+    def behavior(time: float) -> Answer:
+        return (None, 8.0) if time == FAULT_S + 1 else down_until(50, "timed out", took_s=10)(time)
+
+    (outage,) = checked(failover(healed_s=40), behavior, tmp_path).applications[0].outages
+    times_s = [round(time / 1e9) for time in (outage.since, outage.cluster_recovered_at, outage.until)]
+    assert (times_s, outage.is_failover, outage.faults) == ([FAULT_S, PROMOTED_S, 50], True, ("f1",))
+
+
+@pytest.mark.parametrize("is_program", [False, True])
+def test_an_application_that_is_only_slow_has_recovered(is_program: bool, tmp_path: Path) -> None:
+    builder = failover(healed_s=40, kind="program" if is_program else "http")
+    verdict = checked(builder, lambda time: (None, 4.0) if time >= FAULT_S else OK, tmp_path, is_program=is_program)
+    assert summary(verdict) == PASSED
+
+
+def test_requests_that_were_not_sent_prove_nothing(tmp_path: Path) -> None:
+    verdict = checked(failover(healed_s=40), down_until(NEVER, f"{NOT_SENT}no route"), tmp_path)
+    assert (summary(verdict), verdict.applications[0].outages) == (INCONCLUSIVE, [])
+
+
+@pytest.mark.parametrize(("starved", "outcome"), [("n2 d1 d2", "failed"), ("api", "inconclusive")])
+def test_only_the_application_is_excused_by_a_busy_machine_while_our_writes_succeed(
+    starved: str, outcome: str, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40, run={"client_timeout_s": 2})
+    builder.wait_for_cpu(starved, 45, 120)
+    assert checked(builder, down_until(NEVER), tmp_path).outcome == outcome
+
+
+def test_a_starved_host_leaves_the_outcome_open(tmp_path: Path) -> None:
+    builder = failover(healed_s=40)
+    builder.wait_for_cpu("api", 45, 120)
+    verdict = checked(builder, down_until(NEVER), tmp_path)
+    assert (summary(verdict), [reason.code for reason in verdict.inconclusive]) == (INCONCLUSIVE, ["starved"])
+
+
+@pytest.mark.parametrize(("is_proxy_stuck", "evidence"), [(True, "may not be at fault"), (False, "api is responsible")])
+def test_the_automatic_client_shows_whether_the_proxy_is_stuck(
+    is_proxy_stuck: bool, evidence: str, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40, has_proxy=True)
+    for second in range(1, 122):
+        is_down = second >= FAULT_S and (is_proxy_stuck or second < PROMOTED_S)
+        builder.add(9, "invoke", "create", 1000 + second, at=second + 0.5, via="lb:5000")
+        builder.add(9, "fail" if is_down else "ok", "create", 1000 + second, at=second + 0.6, via="lb:5000")
+    (finding,) = (one for one in checked(builder, down_until(NEVER), tmp_path).violations if one.application)
+    assert evidence in finding.message
+    assert ("application_responsible" in finding.numbers, "lb:5000" in finding.advice) == (
+        not is_proxy_stuck,
+        is_proxy_stuck,
+    )
+
+
+def crash(builder: PrimaryHistoryBuilder, at: float, restarts: bool) -> None:
+    how = {"how": "exit", "code": 1, "restarts": restarts, "last_lines": ["Error: Connection terminated"]}
+    builder.add("controller", "info", "service-exited", {"service": "api", "exit": how}, at=at)
+    if restarts:
+        builder.add("controller", "info", "service-started", {"service": "api"}, at=at + 0.5)
+
+
+@pytest.mark.parametrize(
+    ("exits_s", "restarts", "back_s", "expected"),
+    [
+        ([30.1], False, NEVER, (False, ["application-exited"])),
+        ([30.1], True, 36, (True, ["application-restarted"])),
+        (range(31, 120, 4), True, NEVER, (False, ["did-not-reconnect", "application-restarted"])),
+    ],
+)
+def test_an_exit_is_a_failure_unless_a_restart_helps(
+    exits_s: list[float], restarts: bool, back_s: int, expected: object, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40)
+    for exit_s in exits_s:
+        crash(builder, exit_s, restarts)
+    verdict = checked(builder, down_until(back_s), tmp_path)
+    assert summary(verdict) == expected
+    assert "'Error: Connection terminated'" in verdict.findings[-1].message
+    assert explanation_of(builder.ops, verdict)
+
+
+def test_an_application_that_never_worked_has_not_failed_to_recover(tmp_path: Path) -> None:
+    builder = failover(healed_s=40)
+    crash(builder, 0.9, restarts=False)
+    assert summary(checked(builder, lambda _: ("not running", 0.01), tmp_path)) == INCONCLUSIVE
+
+
+@pytest.mark.parametrize(
+    ("back_s", "effects", "expected"),
+    [
+        (39, None, PASSED),
+        (45, None, (False, ["application-downtime"])),
+        (45, [{"down": ["lb"]}], PASSED),
+        (45, [{"down": ["n2"]}], PASSED),
+    ],
+)
+def test_the_limit_on_downtime_counts_only_time_in_which_service_was_possible(
+    back_s: int, effects: Any, expected: object, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=50, end_s=60, has_proxy=True, max_downtime_s=10)
+    if effects:
+        builder.hit(effects, 35, 44)
+    assert summary(checked(builder, down_until(back_s), tmp_path, 60)) == expected
+
+
+@pytest.mark.parametrize(
+    ("back_s", "sent_again_s", "expected"),
+    [(33, 48, INCONCLUSIVE), (33, NEVER, INCONCLUSIVE), (50, 48, (False, ["application-downtime"]))],
+    ids=["works at the next request", "no next request", "still down at the next request"],
+)
+def test_a_time_without_requests_is_downtime_only_if_the_next_request_fails(
+    back_s: int, sent_again_s: int, expected: object, tmp_path: Path
+) -> None:
+    def answer(time: float) -> Answer:
+        return (f"{NOT_SENT}no route", 0.01) if 33 <= time < sent_again_s else down_until(back_s)(time)
+
+    builder = failover(healed_s=50, end_s=60, max_downtime_s=10)
+    assert summary(checked(builder, answer, tmp_path, 60)) == expected
+
+
+# ---- the waits ----
+
+
+def waits_end_s(builder: PrimaryHistoryBuilder, *begin_s: float) -> list[float]:
+    """Returns when the waits that begin at these times end."""
+    watch, arrivals = ConvergenceWatch(detect_s=1), sorted(builder.entries, key=lambda entry: entry[:2], reverse=True)
+    ends_s = []
+    for since_s in begin_s:
+        now_s = since_s
+        while True:
+            while arrivals and arrivals[-1][0] <= now_s:
+                watch.feed([arrivals.pop()[2]])
+            if watch.outcome(round(now_s * 1e9)):
+                break
+            now_s += 1
+        ends_s.append(now_s)
+    return ends_s
+
+
+@pytest.mark.parametrize(
+    ("behavior", "end_s"), [(down_until(50), 56), (down_until(NEVER), 107), (failing(0.2), 107), (lambda _: OK, 38)]
+)
+def test_a_wait_lasts_until_the_application_recovers_or_has_had_its_time(behavior: Behavior, end_s: int) -> None:
+    builder = failover()
+    send(builder, behavior)
+    assert waits_end_s(builder, 31) == [pytest.approx(end_s, abs=1)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("how", "last_end_s"), [("host-kill", 110 + 80 + 66), ("kill", 120)])
+def test_after_a_missed_deadline_only_full_recovery_waits_and_only_without_a_verdict(how: str, last_end_s: int) -> None:
+    builder = failover(how, 110, end_s=260)
+    builder.phase("everyone", 119)
+    send(builder, down_until(NEVER), 260)
+    assert waits_end_s(builder, 31, 115, 120) == pytest.approx([107, 115, last_end_s], abs=1)
+
+
+def test_a_wait_does_not_end_while_a_few_errors_may_be_the_start_of_an_outage() -> None:
+    builder = failover()
+    send(builder, lambda time: ("read-only", 0.01) if time >= PROMOTED_S and time % 1 == 0 else OK)
+    assert waits_end_s(builder, 31) == [pytest.approx(PROMOTED_S + 10 + 66, abs=1)]
+
+
+def test_no_wait_includes_an_application_that_has_exited_for_good() -> None:
+    builder = failover()
+    crash(builder, 30.1, restarts=False)
+    send(builder, down_until(NEVER))
+    assert waits_end_s(builder, 31) == [35]
+
+
+@pytest.mark.parametrize(("back_s", "is_notable"), [(91, False), (110, True)])
+def test_the_time_in_which_a_fault_blocks_the_route_makes_no_outage_notable(
+    back_s: int, is_notable: bool, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40)
+    builder.fault("f2", "refuse", partition("api", "n1 n2"), 50, 90)
+
+    def answer(time: float) -> Answer:
+        return ("refused", 0.01) if FAULT_S <= time < PROMOTED_S or 50 <= time < back_s else OK
+
+    (application,) = checked(builder, answer, tmp_path).applications
+    _, *others = describe_downtime(application, "patroni")
+    assert [clause.endswith("disrupted the route to it for 40.0 s") for clause in others] == [True] * is_notable
+
+
+@pytest.mark.parametrize(
+    ("healed_at", "delay_s", "outcome"), [(49, 0, "failed"), (49, 2, "inconclusive"), (51, 2, "warnings")]
+)
+def test_a_slowly_confirmed_heal_is_an_uncertainty(healed_at: int, delay_s: int, outcome: str, tmp_path: Path) -> None:
+    builder = failover("kill", healed_s=110)
+    builder.fault("f2", "pause", [{"paused": ["api"]}], 45, healed_at)
+    delay_ok(builder, healed_at, delay_s)
+    assert checked(builder, down_until(112), tmp_path).outcome == outcome

@@ -1,0 +1,75 @@
+"""An application with a command is a service with a host of its own, whatever the system."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import msgspec
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, roles_of, system_of
+from onethrone.harness.runs.cluster import spec_with_services
+from onethrone.harness.runs.scheduling.run_schedule import run_op_value
+from onethrone.harness.util import masking
+from onethrone.nemesis.faults import FaultSpec, resolve
+from onethrone.plugins.applications.plan.schema import ApplicationPlan
+from onethrone.plugins.attach.plan import AttachPlan
+
+
+def plan_for(system: str, **keys: Any) -> Plan:
+    application = ApplicationPlan(command="node client.js", **keys)
+    return Plan(system=system, hosts=HostsPlan(make="lab:3"), applications=(application,))
+
+
+def environment(plan: Plan) -> dict[str, str]:
+    configuration = system_of(plan).profile().services[-1].read_files()["commands.json"]
+    return dict(json.loads(configuration)["env"])
+
+
+@pytest.mark.parametrize(
+    ("system", "variable", "value"),
+    [
+        ("etcd", "SERVERS", "n1:2379,n2:2379,n3:2379"),
+        ("etcd", "COORDINATORS", ""),
+        ("redis-sentinel", "COORDINATORS", "sentinel1:26379,sentinel2:26379,sentinel3:26379"),
+        ("redis-sentinel", "PROXY", ""),
+        ("patroni", "URL", "postgresql://postgres@n1:5432,n2:5432,n3:5432/postgres?target_session_attrs=read-write"),
+        ("mongodb", "URL", "mongodb://n1:27017,n2:27017,n3:27017/?replicaSet=rs"),
+    ],
+)
+def test_variables_say_where_the_cluster_is(system: str, variable: str, value: str) -> None:
+    assert environment(plan_for(system))[f"ONETHRONE_{variable}"] == value
+
+
+def test_env_takes_our_variables_and_masks_those_of_the_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    plan = plan_for("etcd", name="shop", env={"DSN": "${ONETHRONE_NAME}:${SHOP_PASSWORD}"})
+    with pytest.raises(UsageError, match=r"\$\{SHOP_PASSWORD\}, which is not set"):
+        environment(plan)
+    monkeypatch.setenv("SHOP_PASSWORD", "Xk29-pw-of-shop")
+    assert environment(plan)["DSN"] == "shop:Xk29-pw-of-shop"
+    assert masking.masked("shop:Xk29-pw-of-shop") == "shop:***************"
+
+
+def test_no_server_uses_an_application_even_if_its_command_has_that_name() -> None:
+    plan = plan_for("redis-sentinel", name="python3")
+    assert run_op_value(plan, system_of(plan), ensemble_of(plan))["ensemble"]["python3"]["used_by"] == []
+
+
+@pytest.mark.parametrize("system", ["etcd", "redis-sentinel"])
+def test_an_isolated_leader_loses_the_application(system: str) -> None:
+    plan = plan_for(system)
+    view = msgspec.structs.replace(roles_of(plan, system_of(plan)), leader="n2")
+    grudge = resolve(FaultSpec("f1", "partition", 0.0, 1.0, "leader", shape="isolate"), view, seed=0).grudge
+    assert grudge
+    assert "app" in grudge["n2"]
+    assert list(grudge["app"]) == ["n2"]
+
+
+def test_only_a_lab_has_a_host_for_the_application() -> None:
+    assert spec_with_services(plan_for("etcd")).names == ("n1", "n2", "n3", "app")
+    with pytest.raises(UsageError, match=r"only a lab .* the application app"):
+        spec_with_services(plan_for("etcd").replace(hosts=HostsPlan(names=("a", "b", "c"))))
+    with pytest.raises(UsageError, match="an attached run cannot create"):
+        spec_with_services(plan_for("etcd").replace(attach=AttachPlan(unit="etcd")))

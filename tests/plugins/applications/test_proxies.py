@@ -1,0 +1,40 @@
+"""Which services count as proxies, and which as parts of the application."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker.model.schema import RunOp
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
+from onethrone.harness.runs.options import boot_compose_once
+from onethrone.harness.runs.scheduling.run_schedule import run_op_value
+from onethrone.plugins.applications.plan.schema import ApplicationPlan
+
+COMPOSE = """
+services:
+  db1: {image: db}
+  db2: {image: db}
+  db3: {image: db}
+  pool: {image: "edoburu/pgbouncer:1.23", depends_on: [db1]}
+  pgbouncer-exporter: {image: exporter, depends_on: [pool]}
+  orders: {image: orders, environment: {DATABASE: "pool:6432"}}
+  api: {image: api, depends_on: [orders]}
+  web: {image: nginx, depends_on: [api]}
+"""
+
+
+def test_a_proxy_is_neither_a_part_of_the_application_nor_in_front_of_it(tmp_path: Path) -> None:
+    (tmp_path / "compose.yaml").write_text(COMPOSE)
+    application = ApplicationPlan(read="http://api:8080/")
+    with ExitStack() as resources:
+        plan = Plan(
+            system=boot_compose_once(str(tmp_path / "compose.yaml"), {}, resources, dry_run=True),
+            hosts=HostsPlan(make="lab:3"),
+            applications=(application,),
+        )
+        run = msgspec.convert(run_op_value(plan, system_of(plan), ensemble_of(plan)), RunOp)
+    assert run.proxies == ["pool"]
+    assert sorted(run.application_services) == ["api", "orders"]

@@ -1,0 +1,151 @@
+"""What a reader sees about the user's applications: in the terminal, on the page, in Markdown and in a campaign."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import pytest
+from playwright.sync_api import expect
+
+from onethrone.checker.history import Op
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
+from onethrone.harness.report.build import build
+from onethrone.harness.report.conclusion import conclusion
+from onethrone.harness.report.outputs.junit import run_junit
+from onethrone.harness.report.outputs.markdown import run_markdown
+from onethrone.harness.results import log_index
+from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
+from onethrone.plugins.applications.checker.downtime_text import describe_downtime
+from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
+from onethrone.plugins.applications.report.section import BINS_MAX, ApplicationLanes
+from tests.checker.primary_builder import PrimaryHistoryBuilder
+from tests.harness.report.pages import drawn_labels, expand
+from tests.support.browser import Open
+
+READ_ONLY = "HTTP 503: read-only transaction"
+WORST_FAILOVER = "api was down for 10.0 s in the worst failover: patroni recovered in 5.3 s; api needed another 4.7 s"
+
+
+def failover(
+    *, lists: bool = True, lost: int | None = None, repeated: int | None = None, back_at: int = 20
+) -> PrimaryHistoryBuilder:
+    """n1 is killed at 10 s, and n2 takes writes from 15.25 s on. The requests to api fail until `back_at`.
+
+    Five requests are sent each second, and a request's value is the tenth of a second in which it was sent.
+    """
+    builder = PrimaryHistoryBuilder(
+        run={
+            "system": "patroni",
+            "ensemble": {"s1": {"sid": 20, "role": "service", "name": "api", "used_by": []}},
+            "applications": {"api": {"kind": "http", "host": "s1", "lists": lists, "timeout_s": 10}},
+        }
+    )
+    builder.writes("n1", 1, 1, 10)
+    builder.writes("n1", 10, 10, 15, "fail")
+    builder.kill("n1", 10, 20)
+    builder.promote("n2", 14)
+    builder.writes("n2", 15, 15, 62)
+    builder.streams("n1", "n2", 21)
+    stored = []
+    for value in range(10, 610, 2):
+        outcome, error = ("info", READ_ONLY) if 100 <= value < 10 * back_at else ("ok", None)
+        builder.add(FIRST_PROCESS + value, "invoke", "app-write", value, at=value / 10, via="api")
+        builder.add(FIRST_PROCESS + value, outcome, "app-write", value, at=value / 10 + 0.01, via="api", error=error)
+        if value == repeated or (outcome == "ok" and value != lost):
+            stored.append([value, value])
+    if lists:
+        listed = {"values": stored, "repeats": [repeated] if repeated else []}
+        builder.add(FIRST_PROCESS, "invoke", "app-list", at=62.1, via="api")
+        builder.add(FIRST_PROCESS, "ok", "app-list", listed, at=62.2, via="api")
+    kept = [[1, 9], [15, 61]]
+    return builder.finish(n1=kept, n2=kept)
+
+
+def rows_of(folder: Path, verdict: Verdict) -> list[str]:
+    return [" ".join(line.split()) for line in conclusion(folder, verdict).splitlines()]
+
+
+def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_path: Path) -> None:
+    verdict = failover().check(tmp_path)
+    headline = "PASSED: api was down for at most 10.0 s in 1 failover, and no write was lost or duplicated"
+    requests = "api got 300 requests, of which 50 failed; 0 acknowledged writes lost, 0 duplicated"
+    assert rows_of(tmp_path, verdict)[:3] == [headline, f"Downtime {WORST_FAILOVER}", f"Requests {requests}"]
+    assert verdict.headline == headline
+    assert WORST_FAILOVER in run_markdown(tmp_path, verdict)
+    assert WORST_FAILOVER in run_junit(tmp_path, verdict).decode()
+    view = build(tmp_path, verdict)
+    assert [figure.value for figure in view["figures"][:3]] == ["10.0 s", "0 of 250", "0"]
+    assert view["opening"].why.startswith("api was down for 10.0 s")
+    assert READ_ONLY in view["opening"].why
+    totals = ApplicationTotals.of(verdict.applications[0])
+    assert (totals + totals).describe("api") == (
+        "api was down for 10.0 s in the worst failover; 0 acknowledged writes lost, 0 duplicated in 2 runs"
+    )
+
+
+def test_writes_that_were_not_counted_are_not_called_safe(tmp_path: Path) -> None:
+    headline, _, requests, *_ = rows_of(tmp_path, failover(lists=False).check(tmp_path))
+    assert "lost" not in headline
+    assert requests.endswith("lost and duplicate writes were not counted")
+
+
+def test_requests_to_an_application_do_not_count_as_those_of_the_clients(tmp_path: Path) -> None:
+    view = build(tmp_path, failover().check(tmp_path))
+    assert [row.name for row in view["clients"].rows] == ["writes", "final reads"]
+    assert view["clients"].errors == []
+
+
+def test_a_write_that_the_application_lost_is_not_blamed_on_the_cluster(tmp_path: Path) -> None:
+    verdict = failover(lost=300).check(tmp_path)
+    text = conclusion(tmp_path, verdict)
+    assert "PASSED WITH WARNINGS: api lost 1 of 250 acknowledged writes" in text
+    assert "api acknowledges the write 300" in text
+    assert "56 writes by Onethrone's own clients (none lost)" in text
+
+
+def test_a_duplicate_is_explained_with_its_fault_and_its_request(tmp_path: Path) -> None:
+    text = conclusion(tmp_path, failover(repeated=102).check(tmp_path))
+    assert "10.000 s" in text.splitlines()[2], "the kill of n1"
+    assert f'The write 102 to api has an unknown outcome ("{READ_ONLY}")' in text
+
+
+def test_an_application_that_partly_works_is_not_called_down() -> None:
+    outage = ApplicationOutage(0, 30 * 10**9, True, 10 * 10**9, True, (), "", failed_share=0.2)
+    assert describe_downtime(ApplicationSummary("api", 9, 1, 0, 0, [outage]), "etcd") == [
+        "api was partly down for 30.0 s in the worst failover: "
+        "etcd recovered in 10.0 s; api failed 20% of its requests for another 20.0 s"
+    ]
+
+
+def test_a_long_run_has_a_limited_number_of_bins_and_loses_no_request(tmp_path: Path) -> None:
+    lanes, count = ApplicationLanes(), 2 * BINS_MAX + 1
+    for number in range(count):
+        sent_at = number * 100_000_000
+        lanes.feed(Op(0, sent_at, number, "invoke", "app-read", None, via="api"))
+        lanes.feed(Op(0, sent_at + 2_000_000_000, number, "ok", "app-read", None, via="api"))
+    (lane,) = lanes.data(failover().check(tmp_path), 0)
+    assert len(expand(lane["numbers"])) <= BINS_MAX
+    assert (sum(expand(lane["succeeded"])), len(lane["hanging"])) == (count, 1)
+
+
+@pytest.mark.browser
+def test_the_page_shows_the_lane_and_finds_its_errors(open_report: Open, tmp_path: Path) -> None:
+    page = open_report(tmp_path, failover(repeated=102).check(tmp_path))
+    assert drawn_labels(page, "0") >= {"api", "duplicated"}
+    expect(page.locator("#applications tbody tr")).to_contain_text(["10.0 s"])
+    page.fill("#find", "read-only")
+    page.locator("#found button").first.click()
+    expect(page.locator("#pinned")).to_contain_text(f"Requests to api{READ_ONLY}")
+
+
+def test_the_quoted_error_is_the_one_that_names_the_lost_write(tmp_path: Path) -> None:
+    verdict = failover(lost=300).check(tmp_path)
+    (tmp_path / "services/api").mkdir(parents=True)
+    with (tmp_path / "services/api/service.log").open("w") as log, (tmp_path / log_index.FILE_NAME).open("wb") as index:
+        for at_s, line in ((30, "pay-3001 failed"), (31, "received pay-300"), (35, "pay-300 failed")):
+            batch = log_index.LogBatch("s1", "service.log", log.tell(), 1, at_s * 10**9, at_s * 10**9 + 1000)
+            index.write(msgspec.json.encode(batch) + b"\n")
+            log.write(f"{line}\n")
+    assert 'api logs "pay-300 failed"' in conclusion(tmp_path, verdict)

@@ -1,0 +1,173 @@
+"""What follows from the settings of PostgreSQL with Patroni, and what its log and its poll show."""
+
+from __future__ import annotations
+
+import json
+import runpy
+import sys
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from onethrone.harness.systems.reports import PromotionRefused, ReportedError
+from onethrone.plugins.attach.system import RunningServer, SupportsAttach
+from tests.harness.systems.excerpts import states_of
+from tests.support.paths import ROOT
+
+ENSEMBLE = Ensemble({"n1": Node("n1", 1), "n2": Node("n2", 2)})
+
+
+def profile(**settings: Any) -> Profile:
+    return registry.create("patroni", registry.load("patroni").Settings(**settings), ENSEMBLE).profile()
+
+
+def attached(settings: dict[str, Any]) -> Profile:
+    """Of servers that have these settings in force."""
+    answer = json.dumps({"settings": settings})
+    server = RunningServer("n1", "", 1, (), frozenset(), str.encode, lambda *_: "", (), list, {}, run=lambda _: answer)
+    planned = registry.create("patroni", None, Ensemble({}))
+    assert isinstance(planned, SupportsAttach)
+    return registry.create("patroni", planned.read_configuration({"n1": server}).settings, ENSEMBLE).profile()
+
+
+@pytest.mark.parametrize(
+    ("mode", "commit", "spec_kind", "replicas_required"),
+    [
+        ("off", "on", "reported", 0),
+        ("on", "on", "reported", 0),
+        ("strict", "on", "always", 1),
+        ("strict", "remote_apply", "always", 1),
+        ("strict", "remote_write", "reported", 1),
+        ("strict", "local", "reported", 0),
+    ],
+)
+def test_only_strict_mode_with_flushed_commits_guarantees_no_loss(
+    mode: str, commit: str, spec_kind: str, replicas_required: int
+) -> None:
+    own = profile(synchronous_mode=mode, synchronous_commit=commit)
+    assert [each.kind for each in own.guarantees if each.guarantee == "durability"] == [spec_kind]
+    assert own.replication is not None
+    assert (own.replication.synchronous, own.replication.replicas_required) == (mode != "off", replicas_required)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("synchronous_mode", "stict"),
+        ("synchronous_mode", "yes"),
+        ("synchronous_mode", "manual"),
+        ("synchronous_commit", "ON"),
+        ("ttl_s", 5.0),
+    ],
+)
+def test_a_setting_from_which_a_wrong_guarantee_would_follow_is_refused(name: str, value: object) -> None:
+    with pytest.raises(UsageError, match=f"{name}: must be"):
+        profile(**{name: value})
+
+
+@pytest.mark.parametrize(
+    ("names", "required"), [("*", 1), ("ANY 2 (*)", 2), ("first 1 (a, b, c)", 1), ("2(a,b,c)", 2), ("b", 2)]
+)
+def test_standbys_that_postgresql_names_itself_are_required(
+    names: str, required: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ONETHRONE_MEMBERS", "a b c")
+    for module in ("psycopg2", "client"):  # only a host has them, and these settings need neither
+        monkeypatch.setitem(sys.modules, module, Mock())
+    script = runpy.run_path(str(ROOT / "plugins/catalog/patroni/patroni_settings.py"))
+    settings = script["settings"]({"postgresql.parameters.synchronous_standby_names": names}, {})
+    replication = attached(settings).replication
+    assert replication is not None
+    assert replication.replicas_required == required
+
+
+@pytest.mark.parametrize(("value", "delay_s"), [("5min", 300), ("1 h", 3600), (1500, 1.5), ("0", 0)])
+def test_the_delay_of_a_replica_is_read_with_its_unit(
+    value: object, delay_s: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("psycopg2", "client"):
+        monkeypatch.setitem(sys.modules, module, Mock())
+    script = runpy.run_path(str(ROOT / "plugins/catalog/patroni/patroni_settings.py"))
+    assert script["apply_delay_s"]({}, {"postgresql.recovery_conf.recovery_min_apply_delay": value}) == delay_s
+
+
+@pytest.mark.parametrize(("mode", "untested"), [("required", ["watchdog"]), ("off", []), (False, [])])
+def test_a_watchdog_is_named_unless_it_is_off(
+    mode: object, untested: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("psycopg2", "client"):
+        monkeypatch.setitem(sys.modules, module, Mock())
+    script = runpy.run_path(str(ROOT / "plugins/catalog/patroni/patroni_settings.py"))
+    assert script["untested_settings"]({}, {"watchdog.mode": mode}) == untested
+
+
+def test_the_deadline_follows_the_timeouts() -> None:
+    guarantees = profile(ttl_s=30, loop_wait_s=10, retry_timeout_s=10).guarantees
+    assert [each.deadline_s for each in guarantees if each.guarantee == "convergence"] == [111]
+
+
+def test_a_promotion_is_one_leadership() -> None:
+    """The log has Patroni's "updated leader lock during promote"."""
+    assert "during promote" in Path(__file__).with_name("catalog_logs").joinpath("patroni.log").read_text()
+    assert [state for state in states_of("patroni") if state.startswith("LEADING")] == ["LEADING n2 8"]
+
+
+def test_the_logs_of_a_first_boot_or_an_incident_are_read_by_the_lines_of_patroni() -> None:
+    assert "with the lock" in str(registry.log_format("patroni").sources["leads"])  # type: ignore[attr-defined]
+
+
+@pytest.fixture
+def example(monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("PATRONI_IMAGE", "patroni")
+    monkeypatch.setenv("DB_PASSWORD", "Zq8vX2mK7pLw4")
+    return ROOT / "examples/compose/patroni/compose.yaml"
+
+
+@pytest.mark.containers
+def test_the_database_is_the_likely_cluster_under_test_before_a_first_boot(example: Path) -> None:
+    services = registry.create(str(example), None, Ensemble({})).profile().services
+    assert [service.startup.name for service in services] == ["etcd", "haproxy"]
+
+
+@pytest.mark.containers
+def test_compose_services_are_refused_as_candidates(example: Path, tmp_path: Path) -> None:
+    (tmp_path / "probe.toml").write_text(f'compose = "{example}"\nstore = "none"\n[probe]\ncommand = "true"')
+    with pytest.raises(UsageError, match="cannot be candidates"):
+        registry.load(str(tmp_path / "probe.toml"))
+
+
+@pytest.mark.parametrize(
+    ("message", "is_error"),
+    [
+        ('lock file "./.s.PGSQL.5002.lock" is empty', True),
+        ("could not create any Unix-domain sockets", True),
+        ("according to history file, WAL location 0/4000000 belongs to timeline 3", True),
+        ("shutting down due to startup process failure", True),
+        ("the database system is starting up", False),
+        ("could not connect to the primary server: Connection refused", False),
+    ],
+)
+def test_only_a_fatal_line_that_ends_the_start_is_an_error(message: str, is_error: bool) -> None:
+    parser = registry.create("patroni", None, ENSEMBLE).server("n1").parser()
+    reports = parser.parse(f"2026-12-31 00:10:16.950 GMT [103] FATAL:  {message}")
+    assert any(isinstance(report, ReportedError) for report in reports) is is_error
+
+
+@pytest.mark.parametrize(
+    ("message", "settings"),
+    [
+        ("My wal position exceeds maximum replication lag", ["maximum_lag_on_failover"]),
+        ("My timeline 2 is behind last known cluster timeline 3", ["check_timeline"]),
+        ("Member n2 exceeds maximum replication lag", []),
+        ("following a different leader because i am not the healthiest node", []),
+    ],
+)
+def test_only_a_line_about_a_setting_is_a_refused_promotion(message: str, settings: list[str]) -> None:
+    parser = registry.create("patroni", None, ENSEMBLE).server("n1").parser()
+    reports = parser.parse(f"2027-01-02 03:58:39,619 INFO: {message}")
+    assert [report.setting for report in reports if isinstance(report, PromotionRefused)] == settings

@@ -1,0 +1,236 @@
+"""A run is a known bug only with that bug's whole signature.
+
+Each case takes the history of a real run that has the bug, and changes one fact, so that the same impact must have had
+another cause.  tests/plugins/leases/test_with_a_lease.py does the same for the libraries of candidates.
+"""
+
+from __future__ import annotations
+
+import copy
+import gzip
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.model.results import Result, ViolationRecord
+from onethrone.checker.model.schema import Reconfigure
+from onethrone.checker.verdict import check
+from onethrone.harness.report.next_steps import known_finding
+from onethrone.harness.results.timeline.membership import RecordedChange
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
+from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
+from tests.checker.history_builder import SETTINGS, HistoryBuilder
+from tests.support.paths import RECORDED
+
+SECOND_NS = 10**9
+Change = Callable[[SignatureEvidence], None]
+
+
+def recorded(name: str, folder: Path, *edits: tuple[str, str]) -> SignatureEvidence:
+    history = gzip.decompress((RECORDED / f"{name}.jsonl.gz").read_bytes()).decode()
+    for old, new in edits:
+        assert old in history
+        history = history.replace(old, new)
+    (folder / "history.jsonl").write_text(history)
+    return SignatureEvidence(check(folder), Timeline.of(read(folder)))
+
+
+def written(builder: HistoryBuilder, folder: Path) -> SignatureEvidence:
+    return SignatureEvidence(builder.check(folder), Timeline.of(builder.ops))
+
+
+def title_of(run: SignatureEvidence) -> str | None:
+    finding = known_finding(run.verdict, run.timeline)
+    return finding.title if finding else None
+
+
+def update(target: object, **fields: Any) -> None:
+    for name, value in fields.items():
+        setattr(target, name, value)
+
+
+def violations(code: str, **fields: Any) -> Change:
+    """Changes these fields of each violation with this code."""
+
+    def change(run: SignatureEvidence) -> None:
+        for violation in run.violations(code):
+            update(violation, **fields)
+
+    return change
+
+
+def fault(name: str, **fields: Any) -> Change:
+    return lambda run: update(run.timeline.faults[name], **fields)
+
+
+def states(host: str, since_s: float, until_s: float, **fields: Any) -> Change:
+    def change(run: SignatureEvidence) -> None:
+        for state in run.timeline.between(host, round(since_s * 1e9), round(until_s * 1e9)):
+            update(state, **fields)
+
+    return change
+
+
+def error(signature: str, /, **fields: Any) -> Change:
+    return lambda run: update(next(one for one in run.verdict.reported_errors if signature in one.signature), **fields)
+
+
+def later_writes_are_lost(run: SignatureEvidence) -> None:
+    """The lost writes are the last ones of the run."""
+    last = [op for op in range(2000) if run.timeline.acknowledged_at([op])][-3:]
+    violations("lost-write", ops=last)(run)
+
+
+def restart(host: str, at_s: float) -> Change:
+    def change(run: SignatureEvidence) -> None:
+        run.timeline.transitions[host].append(ServerTransition(host, round(at_s * 1e9), 0, "starting"))
+        run.timeline.transitions[host].sort(key=lambda state: state.time)
+
+    return change
+
+
+def no_restarts(run: SignatureEvidence) -> None:
+    for host, own in run.timeline.transitions.items():
+        run.timeline.transitions[host] = [state for state in own if state.role != "starting"]
+
+
+def leaders_stay(run: SignatureEvidence) -> None:
+    for leadership in run.timeline.leaderships:
+        leadership.ended_by = None
+
+
+OTHER_CAUSES: dict[str, dict[str, Change]] = {
+    "stale-zxid": {
+        "the writes were lost long after that election": later_writes_are_lost,
+        "only some servers lack the writes": violations("lost-write", numbers={"lost": 24, "diverged": 1}),
+        "the winner had the highest zxid": states("n3", 11, 19, last_zxid=0x20000001B),
+        "the winner had not stored the new epoch": states("n3", 10, 18.88, current_epoch=1),
+    },
+    "unsynced-epoch": {
+        "a kill lost the epoch": fault("f2", type="kill"),
+        "the power cut took another file": fault(
+            "f2", evidence={"n1": {"lost_files": 1, "files": ["version-2/log.1"]}}
+        ),
+        "another server lost the epoch": violations("epoch-not-stored", servers=["n2"]),
+        "another epoch was lost": violations("epoch-not-stored", numbers={"epoch": 1}),
+        "the epoch was lost before the power cut": violations("epoch-not-stored", time=12 * SECOND_NS),
+    },
+    "empty-log": {
+        "no power cut damaged the log": fault("f4", type="kill"),
+        "the power cut took another file": fault(
+            "f4", evidence={"n1": {"lost_files": 1, "files": ["version-2/snapshot.0"]}}
+        ),
+        "a fault truncated a file": fault("f3", effects=[{"data": ["n1"]}]),
+        "loading failed with another error": error("EOFException", signature="IOException in loading the database"),
+        "another server cannot start": violations("cannot-start", servers=["n2"]),
+        "the server rejoined after the power cut": states("n1", 35, 60, phase="broadcast"),
+    },
+    "backoff": {
+        "TCP had not backed off": fault("f1", stop_evidence={}),
+        "no leader came after TCP's retry": violations("no-leader", numbers={"deadline_s": 9, "recovered_s": 95}),
+        "no leader ever came": violations("no-leader", numbers={"deadline_s": 9}),
+    },
+    "out-of-order": {
+        "another server failed to synchronize": error("syncWithLeader", hosts=["n1"]),
+        "the synchronization failed afterward": error("syncWithLeader", time=70 * SECOND_NS),
+    },
+    "nats-votes": {"no leader had stepped down": leaders_stay},
+    "forgets-term": {"the terms fell without a restart": no_restarts},
+    "two-removals": {
+        "the leader reached the removed servers": fault("p", links={}),
+        "the writes were lost long after the partition": later_writes_are_lost,
+    },
+    "nomad-handover": {
+        "the leader restarted after the handover": restart("n1", 17),
+        "its disk hung": fault("f7", effects=[{"disk": ["n1"]}]),
+    },
+    "hung-sync": {
+        "the disk of a follower hung": fault("f1", effects=[{"disk": ["n1"]}]),
+        "another candidate logged the error": error("my lease is gone", hosts=[]),
+    },
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", OTHER_CAUSES)
+def test_the_same_impact_with_another_cause_is_no_known_bug(name: str, tmp_path: Path) -> None:
+    original = recorded(name, tmp_path)
+    assert title_of(original) is not None
+    for label, change in OTHER_CAUSES[name].items():
+        run = SignatureEvidence(copy.deepcopy(original.verdict), Timeline.of(read(tmp_path)))
+        change(run)
+        assert title_of(run) is None, label
+
+
+@pytest.mark.parametrize(("version", "is_known"), [("3.8.0", True), ("3.9.3", False)])
+def test_a_bug_is_not_named_in_a_release_in_which_it_was_never_seen(
+    version: str, is_known: bool, tmp_path: Path
+) -> None:
+    run = recorded("stale-zxid", tmp_path, ('"settings":{', f'"settings":{{"version":"{version}",'))
+    assert (title_of(run) is not None) == is_known
+
+
+def add(run: SignatureEvidence, guarantee: str, code: str, servers: list[str], at_s: float, **fields: Any) -> None:
+    violation = ViolationRecord(guarantee, "", [1, 2], servers, [], round(at_s * 1e9), code=code, **fields)
+    run.verdict.results.append(Result(guarantee, False, [violation]))
+
+
+@pytest.mark.parametrize(("epoch", "other_guarantee"), [(2, ""), (3, "stored")])
+def test_two_leaders_follow_from_a_power_cut_only_in_the_epoch_that_it_took(
+    epoch: int, other_guarantee: str, tmp_path: Path
+) -> None:
+    run = recorded("unsynced-epoch", tmp_path)
+    add(run, "unique-leader", "two-leaders", ["n2", "n3"], 20, numbers={"epoch": epoch}, severity="critical")
+    finding = known_finding(run.verdict, run.timeline)
+    assert finding is not None
+    assert ("power cut" in finding.title, finding.other_guarantee) == (True, other_guarantee)
+
+
+def test_writes_that_were_lost_long_after_a_forgotten_term_are_not_put_down_to_it(tmp_path: Path) -> None:
+    run = recorded("forgets-term", tmp_path)
+    later_writes_are_lost(run)
+    finding = known_finding(run.verdict, run.timeline)
+    assert finding is not None
+    assert finding.other_guarantee not in ("", "durability")
+
+
+def test_errors_of_a_known_bug_do_not_explain_a_failure(tmp_path: Path) -> None:
+    run = recorded("hung-sync", tmp_path)
+    add(run, "failover", "failover-timeout", ["n4"], 45)
+    assert title_of(SignatureEvidence(msgspec.structs.replace(run.verdict, valid=False), run.timeline)) is None
+
+
+@pytest.mark.parametrize(
+    ("server", "group", "epoch", "is_known"),
+    [("n1", "a", 7, True), ("n2", "a", 7, False), ("n1", "b", 7, False), ("n1", "a", 8, False)],
+)
+def test_nats_votes_twice_only_for_the_vote_that_it_did_not_store(
+    server: str, group: str, epoch: int, is_known: bool, tmp_path: Path
+) -> None:
+    run = written(HistoryBuilder(system="nats", settings=SETTINGS | {"version": "2.9.10"}), tmp_path)
+    add(run, "stored", "vote-not-stored", ["n1"], 5, group="a", numbers={"epoch": 7})
+    add(run, "votes", "double-vote", [server], 6, group=group, numbers={"epoch": epoch})
+    assert title_of(run) == ("NATS 2.9.10 elects two leaders in a term" if is_known else None)
+
+
+@pytest.mark.parametrize(
+    ("servers", "is_known"),
+    [(["n2", "n3"], True), (["n1", "n2"], False), (["n1", "n2", "n3"], False)],
+    ids=["only new members are left", "an original member could win", "everybody is there"],
+)
+def test_only_new_members_that_are_a_bare_majority_count_themselves_twice(
+    servers: list[str], is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(system="pysyncobj", settings=SETTINGS | {"version": "0.3.7"})
+    run = written(builder, tmp_path)
+    for host in ("n2", "n3"):
+        run.timeline.membership_history.changes[host] = RecordedChange(
+            Reconfigure(host, "add-voter", host), 1, SECOND_NS, "ok"
+        )
+    add(run, "convergence", "no-leader", servers, 9, since=5 * SECOND_NS)
+    assert (title_of(run) is not None) == is_known
