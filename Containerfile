@@ -4,7 +4,7 @@ FROM docker.io/library/debian:12
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl make mount procps python3-venv tini
 COPY . /opt/onethrone
 RUN cd /opt/onethrone && PIP_NO_CACHE_DIR=1 make .venv/.runtime host-packages \
-    && .venv/bin/python -m compileall -q checker harness nemesis node onethrone
+    && .venv/bin/python -m compileall -q onethrone onethrone/*/
 ENV PATH=/opt/onethrone/.venv/bin:$PATH
 
 # The hosts keep their disks here.  A container's own file system may ignore fsync.

@@ -58,7 +58,8 @@ clean: ## Remove the virtual environment, builds and caches
 ##@ Test the tests
 
 COVERAGE_FLOOR := 88
-PACKAGES = checker nemesis node $(patsubst %/__init__.py,%,$(wildcard harness/*/__init__.py)) onethrone
+FOLDERS = $(shell $(BIN)/python -c 'import onethrone; print(*onethrone._FOLDERS)')
+PACKAGES = $(FOLDERS) $(patsubst %/__init__.py,%,$(wildcard $(FOLDERS:%=%/*/__init__.py))) onethrone
 
 coverage: PYTEST = $(BIN)/coverage run -m pytest $(PYTEST_ARGS)
 coverage: $(TOOLS) host-packages test-packages image ## Report line coverage by package for the tests in `make test-all`; use Python 3.14
@@ -106,8 +107,8 @@ recall: $(TOOLS) host-packages test-packages ## Measure which known bugs a defau
 LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header pyproject.toml
 
 lock: $(TOOLS) ## Regenerate both lock files from pyproject.toml
-	$(LOCK) --extra dask --extra dev --extra docs -o requirements.lock
-	$(LOCK) --no-annotate --constraint requirements.lock -o requirements-runtime.lock
+	$(LOCK) --extra all --extra dev --extra docs -o requirements.lock
+	$(LOCK) --extra conda --extra serve --extra statistics --no-annotate --constraint requirements.lock -o requirements-runtime.lock
 
 reference: $(TOOLS) ## Regenerate the tables of commands, plan keys, faults, scenarios and guarantees in docs/
 	$(BIN)/python -m tests.support.reference

@@ -9,20 +9,24 @@ The names in `__all__` are public (docs/api.md), and so are these modules:
 
 | module | import it to |
 |---|---|
+| `onethrone.plugin`, `onethrone.extension` | declare a plug-in |
 | `onethrone.systems` | write a plug-in for the system that you want to test |
 | `onethrone.hosts` | write a plug-in that creates a new type of host |
 | `onethrone.on_host` | find your server's process from a script that a system file runs |
 | `onethrone.testing` | run a failing case that `onethrone shrink` saved as a test |
 | `onethrone.errors` | raise or catch Onethrone's errors |
 
-`onethrone.harness`, `onethrone.nemesis`, `onethrone.checker` and `onethrone.node` are the four folders at the top of
-the repository. They are internal, and may change in any release.
+`onethrone.harness`, `onethrone.nemesis`, `onethrone.checker` and `onethrone.node` are the core, and
+`onethrone.plugins` has all other features. docs/public-modules.md lists the modules that a plug-in may import.
 
 PYTEST_DONT_REWRITE: otherwise pytest warns if a program imports this package before it calls `pytest.main`.
 """
 
 # Import nothing here: a lab's supervisor loads this file without site-packages, and every command waits for it.
 TYPE_CHECKING = False
+
+_FOLDERS = ("checker", "harness", "nemesis", "node", "plugins")
+"""The folders at the top of the repository that are linked into this package. The build and the tests use this list."""
 
 _MODULES = {
     "Cluster": "cluster",
@@ -40,7 +44,6 @@ _MODULES = {
     "Run": "api",
     "Violation": "api",
     "check": "api",
-    "import_logs": "api",
     "load": "api",
     "run": "api",
     "simulate": "api",
@@ -63,7 +66,6 @@ __all__ = [
     "Status",
     "Violation",
     "check",
-    "import_logs",
     "load",
     "run",
     "simulate",
@@ -82,7 +84,6 @@ if TYPE_CHECKING:
         Run,
         Violation,
         check,
-        import_logs,
         load,
         run,
         simulate,
@@ -96,9 +97,20 @@ else:
         if name in ("errors", "hosts", "systems", "testing"):
             return import_module(f"onethrone.{name}")
         if name not in _MODULES:
-            raise AttributeError(f"module 'onethrone' has no attribute {name!r}", name=name)
+            return _from_plugin(name)
         import_module("onethrone.errors")  # it gives the errors their public names
         return getattr(import_module(f"onethrone.{_MODULES[name]}"), name)
+
+    def _from_plugin(name: str) -> object:
+        from importlib import import_module, util
+
+        # `from onethrone import parts` asks for the attribute before it imports the module, and should stay fast.
+        if name.isidentifier() and not name.startswith("_") and not util.find_spec(f"onethrone.{name}"):
+            offers = import_module("onethrone.extension").offers_to("onethrone")
+            if name in offers:
+                import_module("onethrone.errors")
+                return offers[name]()
+        raise AttributeError(f"module 'onethrone' has no attribute {name!r}", name=name)
 
     def __dir__() -> list[str]:
         return sorted({*globals(), *__all__})

@@ -1,7 +1,6 @@
 """The one table of names that release 0.6 replaced, each with its new name.
 
-This module is only data. `_old_files` applies it to files, `_old_api` to the Python API, and `harness.cli.old_options`
-and `pytest_plugin` to options. To end the support for the old names, delete these modules and their uses.
+This module is only data. `_old_files` applies it, so that old histories, schedules and other files stay readable.
 
 The tables of keys map the whole old path of a key to its whole new path:
 
@@ -20,63 +19,6 @@ def _inside(old_table: str, keys: dict[str, str], new_table: str = "") -> dict[s
     """Returns the renamed keys of a table that appears in several places, for one of those places."""
     return {f"{old_table}.{old}": f"{new_table or old_table}.{new}" for old, new in keys.items()}
 
-
-# ---- options and Python ----------------------------------------------------------------------------------------------
-
-OPTIONS: dict[str, str] = {
-    "--kinds": "--faults",
-    "--promise": "--guarantee",
-    "--onethrone-unknown": "--onethrone-inconclusive",
-}
-"""Options of every command that has the new option, and of pytest. Their variables and ini keys follow from them."""
-
-PYTHON_NAMES: dict[str, str] = {
-    # Names in a public module.
-    "PromiseClaim": "GuaranteeSpec",
-    "PromiseViolated": "GuaranteeViolated",
-    "UnknownVerdictWarning": "InconclusiveWarning",
-    # Attributes and methods, under the new name of their class. A field's old name also works in the constructor.
-    "CandidateTraits.first_act_s": "CandidateTraits.first_work_s",
-    "CandidateTraits.prints_acts": "CandidateTraits.prints_act_lines",
-    "CaseRun.broken": "CaseRun.violated",
-    "Cluster.storm": "Cluster.random_faults",
-    "FailingCase.promise": "FailingCase.guarantee",
-    "GuaranteeSpec.bound_s": "GuaranteeSpec.deadline_s",
-    "GuaranteeSpec.promise": "GuaranteeSpec.guarantee",
-    "KnownLimit.kind": "KnownLimit.type",
-    "Profile.claims": "Profile.guarantees",
-    "Reason.promise": "Reason.guarantee",
-    "Result.fault_damage": "Result.fault_impact",
-    "Result.judged": "Result.checked",
-    "Result.name_outages": "Result.dns_outages",
-    "Result.unknown": "Result.inconclusive",
-    "Run.fault_damage": "Run.fault_impact",
-    "Run.unknown": "Run.inconclusive",
-    "Timing.boot_bound_s": "Timing.boot_deadline_s",
-    "Verdict.broken": "Verdict.violated",
-    "Verdict.damage": "Verdict.impact",
-    "Verdict.fault_damage": "Verdict.fault_impact",
-    "Verdict.fault_damage_text": "Verdict.fault_impact_text",
-    "Verdict.name_outages": "Verdict.dns_outages",
-    "Verdict.names_text": "Verdict.dns_text",
-    "Verdict.subject": "Verdict.cluster_under_test",
-    "Verdict.unknown": "Verdict.inconclusive",
-    "Violation.excuse": "Violation.explained_by",  # only the violations of a `Verdict` have it
-    "Violation.promise": "Violation.guarantee",
-    # Keywords, under the new name of their function. The pytest marker takes those of `run`.
-    "Cluster(kinds)": "Cluster(faults)",
-    "Cluster(promises)": "Cluster(guarantees)",
-    "Cluster.random_faults(kinds)": "Cluster.random_faults(faults)",
-    "check(promises)": "check(guarantees)",
-    "held(promise)": "held(guarantee)",
-    "run(kinds)": "run(faults)",
-    "run(promises)": "run(guarantees)",
-    "run_length_s(claims)": "run_length_s(guarantees)",
-}
-"""Public classes, functions, attributes, methods and keywords."""
-
-ENTRY_POINT_GROUPS: dict[str, str] = {"onethrone.promises": "onethrone.guarantees"}
-"""The groups in which installed packages register plug-ins."""
 
 ENVIRONMENT_VARIABLES: dict[str, str] = {"ONETHRONE_DECIDERS": "ONETHRONE_COORDINATORS"}
 """Variables that the command under `[in_force]` of a system file gets. They are set under both names."""
@@ -287,19 +229,6 @@ _FAULT_PLACES = {
 }
 
 PLACES: dict[str, dict[str, dict[str, str]]] = {
-    "options": {"--faults": FAULT_TYPES, "--guarantee": GUARANTEES},
-    "arguments": {"list": {"promises": "guarantees"}},
-    "python": {
-        "Cluster(faults)": FAULT_TYPES,
-        "Cluster.fault(fault_type)": FAULT_TYPES,
-        "Cluster.random_faults(faults)": FAULT_TYPES,
-        "DesignedExit(faults)": FAULT_TYPES,
-        "GuaranteeSpec(guarantee)": GUARANTEES,
-        "KnownLimit(type)": FAULT_TYPES,
-        "ServerSpec(unsupported_faults)": FAULT_TYPES,
-        "held(guarantee)": GUARANTEES,
-        "run(faults)": FAULT_TYPES,
-    },
     "plan": {
         "known_limits.type": FAULT_TYPES,
         "nemesis.faults": FAULT_TYPES,

@@ -23,14 +23,13 @@ from typing import Annotated, TypedDict, Unpack, cast
 
 from msgspec import Meta
 
-from onethrone import _old_api
 from onethrone.checker import history
 from onethrone.checker import verdict as checker
 from onethrone.checker.guarantees.custom import GuaranteeFunction, NotTested, Violation, with_ops
 from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.history.custom import unprefixed
-from onethrone.checker.model import results as checker_results
 from onethrone.checker.model.results import Reason, Valid
+from onethrone.extension import PluginError
 from onethrone.harness import HarnessError, Message, Option, RunWarning, UsageError, as_keyword
 from onethrone.harness.plan import custom, warning_policy, written_schedule
 from onethrone.harness.plan.hosts import host_spec
@@ -63,7 +62,6 @@ __all__ = [
     "Run",
     "Violation",
     "check",
-    "import_logs",
     "load",
     "run",
     "simulate",
@@ -278,20 +276,8 @@ def describe_warnings(finished: Run, report: Path) -> dict[str, str]:
 def _with_warnings_issued(finished: Run) -> Run:
     """Issues a `RunWarning` for each type of warning in a run, so that no test passes silently, and returns the run."""
     for message in describe_warnings(finished, finished.report or finished.folder).values():
-        _old_api.warn_caller(message, RunWarning)
+        embedding.warn_caller(message, RunWarning)
     return finished
-
-
-class _ImportOptions(TypedDict):
-    """The types of the keywords of `import_logs`, for validating them at run time."""
-
-    system: StrPath | None
-    zone: str | None
-    year: int | None
-    since: str | None
-    until: str | None
-    results: StrPath
-    name: str
 
 
 class _SimulationOptions(TypedDict):
@@ -422,48 +408,6 @@ def check(
         return Run(located, checker.check(located, guarantees=functions, policy=policy))
 
 
-def import_logs(
-    *logs: StrPath,
-    system: StrPath | None = None,
-    zone: str | None = None,
-    year: int | None = None,
-    since: str | None = None,
-    until: str | None = None,
-    results: StrPath = "results",
-    name: str = "incident",
-) -> Run:
-    """Create a run from the logs of an incident, like `onethrone import`.
-
-    Args:
-        logs: Log files or folders. Write "NAME=PATH" to name the server that wrote a log.
-        system: The name or TOML file of the system that wrote the logs. Default: detected automatically.
-        zone: The time zone for timestamps that have none, such as "Asia/Tokyo" or "+09:00". Default: UTC.
-        year: The year in which the logs begin, if their timestamps have none. Default: the most recent possible.
-        since: Ignore everything before this time, such as "2031-03-04 10:20".
-        until: Ignore everything after this time.
-        results: The folder in which runs are saved.
-        name: The subfolder of `results` for this run.
-
-    Returns:
-        The run. It fails if two servers were leader in the same epoch. Otherwise it is inconclusive, because logs
-        cannot prove that nothing went wrong.
-
-    Raises:
-        UsageError: An argument is invalid, a log cannot be read, or the logs contain nothing about elections.
-    """
-    keywords = {key: value for key, value in locals().items() if key != "logs"}
-    check_keywords(keywords, _ImportOptions)
-    if not logs or not all(isinstance(log, str | PathLike) for log in logs):
-        raise UsageError("pass one or more paths, each as a separate argument", where="logs")
-    from onethrone.plugins.incidents.importer import run as importer
-
-    named = None if system is None else os.fspath(system)
-    options = importer.ImportOptions(named, zone, year, since, until, name, Path(results))
-    with as_library():
-        folder, verdict = importer.import_logs([os.fspath(log) for log in logs], options)
-    return Run(folder.path, verdict)
-
-
 def load(path: StrPath) -> Run:
     """Load a saved run with its original verdict. This never executes code from the run's folder.
 
@@ -484,10 +428,10 @@ def load(path: StrPath) -> Run:
 
 @contextlib.contextmanager
 def _as_usage_errors() -> Iterator[None]:
-    """Turns a HistoryError or ScheduleError from the block into a UsageError."""
+    """Turns a HistoryError, ScheduleError or PluginError from the block into a UsageError."""
     try:
         yield
-    except (HistoryError, ScheduleError) as error:
+    except (HistoryError, ScheduleError, PluginError) as error:
         raise UsageError(str(error)) from None
 
 
@@ -503,6 +447,3 @@ def as_library() -> Iterator[None]:
     except (UsageError, HarnessError) as error:
         error.spell(as_keyword)
         raise
-
-
-_old_api.add_aliases(globals(), checker.Verdict, checker_results.Result, checker_results.ViolationRecord)

@@ -28,7 +28,7 @@ from typing import Any, Literal, NamedTuple, Self, TypeVar, Unpack, cast
 
 import msgspec
 
-from onethrone import _old_api, _old_names, api
+from onethrone import api
 from onethrone.checker import history
 from onethrone.checker.guarantees.custom import with_ops
 from onethrone.checker.model.results import Reason, ViolationRecord
@@ -452,7 +452,7 @@ class Cluster:
         names = [name for group in groups for name in group]
         if wrong := [name for name in names if not isinstance(name, str)]:
             raise self._misuse(f"{wrong[0]!r:.100} is not a host name")
-        return _old_api.current_value(names, _old_names.TARGETS)
+        return names
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 
@@ -824,6 +824,3 @@ def _as_note_of(error: BaseException | None) -> Iterator[None]:
             raise
         if str(other) != str(error):
             error.add_note(f"{type(other).__name__}: {other}")
-
-
-_old_api.add_aliases(globals())

@@ -16,7 +16,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from onethrone import _old_api
 from onethrone.harness import (
     ConnectionLost,
     ConnectionRefused,
@@ -71,6 +70,3 @@ class InconclusiveWarning(UserWarning):
 
 for _name in __all__:  # tracebacks then show the name under which you can import the error
     globals()[_name].__module__ = __name__
-
-
-_old_api.add_aliases(globals())

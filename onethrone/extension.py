@@ -14,6 +14,7 @@ changes nothing. This module imports nothing else from Onethrone, which lets the
 from __future__ import annotations
 
 import importlib.util
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
@@ -108,7 +109,8 @@ class Offer:
     """Something that one plug-in provides for another, such as etcd's log format for `onethrone import`.
 
     Attributes:
-        to: The plug-in that uses it. That plug-in documents the type, and checks it.
+        to: The plug-in that uses it. That plug-in documents the type, and checks it. The core also takes offers:
+            values for "--guarantee" and "--workload", and names for the modules "onethrone" and "onethrone.systems".
         name: The name under which it is looked up.
         load: Imports and returns it.
     """
@@ -197,7 +199,9 @@ def with_needs(names: Iterable[str]) -> set[str]:
 def require_extra(extra: str, module: str, purpose: str) -> None:
     """Raises PluginError, with the command that installs one of Onethrone's extras, if its `module` is missing."""
     if importlib.util.find_spec(module) is None:
-        raise PluginError(f"{purpose} needs {module}, which is not installed. Run `pip install 'onethrone[{extra}]'`.")
+        # With our own Python, because under pipx or uv the user's `pip` belongs to another environment.
+        command = f"{sys.executable} -m pip install 'onethrone[{extra}]'"
+        raise PluginError(f"{purpose} needs {module}, which is not installed. Run `{command}`.")
 
 
 @cache

@@ -34,7 +34,6 @@ Raise `UsageError` for problems that the user can fix, and `HarnessError` for un
 `docs/plug-ins.md` for details.
 """
 
-from onethrone import _old_api
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.hosts.provision.interface import (
     HOSTS_MAX,
@@ -61,6 +60,3 @@ __all__ = [
     "UsageError",
     "parse_count",
 ]
-
-
-_old_api.add_aliases(globals())

@@ -21,7 +21,6 @@ Example:
     ```
 """
 
-from onethrone import _old_api
 from onethrone.checker.model.schema import KnownLimit, LookupTimes, Members
 from onethrone.checker.text.vocabulary import RAFT, Vocabulary
 from onethrone.harness.systems.interface import (
@@ -182,6 +181,3 @@ __all__ = [
     "unix_ns",
     "without_numbers",
 ]
-
-
-_old_api.add_aliases(globals())

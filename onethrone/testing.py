@@ -21,7 +21,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from onethrone import _old_api
 from onethrone.checker.text import synonyms
 from onethrone.harness.reproduce.shrink.case_file import SavedCase, parse
 from onethrone.harness.util.filesystem import provenance
@@ -162,6 +161,3 @@ def is_free_of(run: Run, code: str) -> bool:
     from onethrone.harness.runs.series.record import outcome_of
 
     return outcome_of(run.verdict, goals.for_warning(code)) == "held"
-
-
-_old_api.add_aliases(globals())

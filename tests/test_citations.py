@@ -25,6 +25,8 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.support.paths import PRODUCT
+
 ROOT = Path(__file__).parent.parent
 PROTOCOL = "docs/node/protocol.md"
 
@@ -212,7 +214,7 @@ def _anchor(title: str) -> str:
 
 # ---- names of modules ------------------------------------------------------------------------------------------------
 
-_DOTTED = re.compile(r"`((?:node|nemesis|checker|harness)(?:\.\w+)+)`")
+_DOTTED = re.compile(rf"`((?:{'|'.join(PRODUCT)})(?:\.\w+)+)`")
 _IN_TABLE = re.compile(r"^ {4}(\w+?)(?:\.py)? {2,}\S", re.MULTILINE)
 
 
@@ -237,7 +239,7 @@ def test_every_module_that_a_text_names_is_there() -> None:
 def test_the_table_of_a_packages_modules_is_true() -> None:
     tables = {
         file.parent: set(_IN_TABLE.findall(ast.get_docstring(ast.parse(file.read_text(encoding="utf-8"))) or ""))
-        for folder in ("node", "nemesis", "checker", "harness")
+        for folder in PRODUCT
         for file in ROOT.joinpath(folder).rglob("__init__.py")
     }
     listed = {folder / name for folder, names in tables.items() for name in names}

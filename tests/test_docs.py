@@ -30,10 +30,11 @@ from onethrone.plugins.pytest import hooks as pytest_plugin
 from tests.journeys.command import onethrone
 from tests.support import reference
 from tests.support.documented_fault import registered_fault_type
+from tests.support.paths import PRODUCT
 from tests.support.readers_files import create_files
 
 ROOT = Path(__file__).parents[1]
-FOLDERS = ("node", "nemesis", "checker", "harness", "tests", "docs", "tools")
+FOLDERS = (*PRODUCT, "tests", "docs", "tools")
 PAGES = [
     ROOT / "README.md",
     ROOT / "CONTRIBUTING.md",
@@ -106,7 +107,7 @@ def is_missing(word: str) -> bool:
         return bool(name) and path.endswith(".py") and name not in defined(ROOT / path)
     if re.fullmatch(r"[\w-]+\.py:[\w.]+", word):
         return not (ROOT / path).exists() or name not in defined(ROOT / path)
-    if re.fullmatch(r"(onethrone\.)?(node|nemesis|checker|harness|tests)(\.\w+)+", word):
+    if re.fullmatch(rf"(onethrone\.)?({'|'.join(PRODUCT)}|tests)(\.\w+)+", word):
         return not module_or_name_exists(word)
     if module := re.match(r"python -m (onethrone(?:\.\w+)+)", word):
         return not module_or_name_exists(module.group(1))

@@ -8,12 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import PRODUCT
+
 ROOT = Path(__file__).parents[1]
 
 
 def modules_with_examples() -> list[str]:
     """Returns the names of the product modules that contain a doctest."""
-    files = [file for folder in ("checker", "harness", "nemesis", "node") for file in (ROOT / folder).rglob("*.py")]
+    files = [file for folder in PRODUCT for file in (ROOT / folder).rglob("*.py")]
     files += (ROOT / "onethrone").glob("*.py")
     names = []
     for file in sorted(files):

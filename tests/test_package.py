@@ -34,7 +34,7 @@ from onethrone.plugins.conda import conda
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
 from tests.support.lab_runs import uncertain_reasons
-from tests.support.paths import ROOT, SCHEDULES
+from tests.support.paths import PRODUCT, ROOT, SCHEDULES
 from tests.support.simulations import short_run
 
 pytestmark = pytest.mark.slow
@@ -153,14 +153,14 @@ def user(request: pytest.FixtureRequest) -> Iterator[User]:
 # ---- what is built ---------------------------------------------------------------------------------------------------
 
 
-def test_the_wheel_claims_one_name_and_has_every_file_of_the_four_folders(wheel: Path) -> None:
+def test_the_wheel_claims_one_name_and_has_every_file_of_the_product(wheel: Path) -> None:
     internal = {
         f"onethrone/{path.relative_to(ROOT)}"
-        for top in ("node", "nemesis", "checker", "harness")
+        for top in PRODUCT
         for path in (ROOT / top).rglob("*")
         if path.is_file() and "__pycache__" not in path.parts
     }
-    public = {str(path.relative_to(ROOT)) for path in (ROOT / "onethrone").glob("*.py")}
+    public = {str(path.relative_to(ROOT)) for path in (ROOT / "onethrone").rglob("*.py")}  # skips links
     assert {Path(name).suffix for name in internal} >= {".py", ".html", ".css", ".js", ".svg"}
     assert contents(wheel).keys() == internal | public | {"onethrone/py.typed"}
 

@@ -124,7 +124,8 @@ def test_a_suite_that_does_not_use_the_plug_in_loads_one_module_and_keeps_its_ow
         def test_other(cluster, pytestconfig):
             assert cluster == "mine"
             loaded = {name for name in sys.modules if "onethrone" in name}
-            assert loaded == {"onethrone", "onethrone.plugins.pytest.hooks", "onethrone._old_names"}
+            packages = {"onethrone", "onethrone.plugins", "onethrone.plugins.pytest"}
+            assert loaded == {*packages, "onethrone.plugins.pytest.hooks"}
             assert not {"paramiko", "msgspec", "click"} & {*sys.modules}
 
         def test_our_modules_are_not_rewritten():

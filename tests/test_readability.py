@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import PRODUCT
+
 ROOT = Path(__file__).parents[1]
-PRODUCT = ("checker", "harness", "nemesis", "node")
 RULE_NUMBER = re.compile(r"\brules? \d", re.IGNORECASE)
 
 Rule = Callable[[Iterable[ast.AST]], Iterator[int]]

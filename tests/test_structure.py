@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import CORE
+
 ROOT = Path(__file__).parents[1]
-PRODUCT = ("node", "nemesis", "checker", "harness")
 
 INTERFACE_PACKAGES = ("harness/systems/", "harness/hosts/provision/")
 """Only here may a system or a kind of host be asked for by its name."""
@@ -69,7 +70,7 @@ def test_outside_the_interfaces_nothing_depends_on_the_name_of_a_system_or_a_kin
     quoted_name = re.compile(f"""["']({"|".join(map(re.escape, names))}):*["']""")
     offenders = [
         f"{relative_path(file)}:{line}"
-        for file in sources(*PRODUCT)
+        for file in sources(*CORE)
         if not relative_path(file).startswith(INTERFACE_PACKAGES)
         and quoted_name.search(file.read_text(encoding="utf-8"))
         for line in keyed_by(tree_of(file), names)

@@ -8,7 +8,7 @@ import tomllib
 
 import pytest
 
-from tests.support.paths import ROOT, TESTS
+from tests.support.paths import PRODUCT, ROOT, TESTS
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 IMPORT_OF_TESTS = re.compile(r"^ *(?:from|import) tests\b.*\b(?:test_\w+|conftest)\b", re.MULTILINE)
@@ -25,7 +25,7 @@ def test_no_helper_marks_a_test_as_needing_a_lab() -> None:
     assert [file for file in helpers if "mark.lab" in file.read_text(encoding="utf-8")] == [TESTS / "conftest.py"]
 
 
-@pytest.mark.parametrize("package", ["checker", "harness", "nemesis", "node"])
+@pytest.mark.parametrize("package", PRODUCT)
 def test_folders_of_tests_mirror_the_packages(package: str) -> None:
     folders = {file.parent.relative_to(TESTS) for file in (TESTS / package).rglob("test_*.py")}
     assert [folder for folder in folders if not (ROOT / folder / "__init__.py").exists()] == []
@@ -53,3 +53,8 @@ def test_make_run_installs_every_dependency_at_the_version_that_is_tested() -> N
     dependencies = {re.split(r"[^\w.-]", line)[0] for line in PROJECT["project"]["dependencies"]}
     assert dependencies <= {name for name, _ in runtime}, "run `make lock`"
     assert runtime <= pinned_versions("requirements.lock"), "run `make lock`"
+
+
+def test_coverage_and_the_links_include_every_folder_of_the_product() -> None:
+    assert PROJECT["tool"]["coverage"]["run"]["source_dirs"] == [*PRODUCT, "onethrone"]
+    assert {path.name for path in (ROOT / "onethrone").iterdir() if path.is_symlink()} == set(PRODUCT)

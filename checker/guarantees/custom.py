@@ -28,9 +28,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-import msgspec
-
-from onethrone import _old_api
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
@@ -94,14 +91,11 @@ CustomGuarantees = Mapping[str, GuaranteeFunction | Result]
 class _Ops(Iterable[Op]):
     """The ops of a history as a custom guarantee sees them. They can be iterated more than once."""
 
-    def __init__(self, ops: Iterable[Op], guarantee: GuaranteeFunction) -> None:
+    def __init__(self, ops: Iterable[Op]) -> None:
         self._ops = ops
-        self._old_fault_types = _old_api.old_fault_types_in(guarantee)
 
     def __iter__(self) -> Iterator[Op]:
-        for op in unprefixed(self._ops):
-            old_name = self._old_fault_types.get(op.f) if op.process == "nemesis" else None
-            yield msgspec.structs.replace(op, f=old_name) if old_name else op
+        yield from unprefixed(self._ops)
 
 
 def with_ops(violations: Sequence[results.ViolationRecord], ops: Iterable[Op]) -> list[Violation]:
@@ -153,9 +147,7 @@ def check_guarantees(guarantees: CustomGuarantees, ops: Iterable[Op], table: Tab
         for name in table.run.custom_guarantees
     }
     for name, guarantee in guarantees.items():
-        by_name[name] = (
-            guarantee if isinstance(guarantee, Result) else _run(name, guarantee, _Ops(ops, guarantee), table)
-        )
+        by_name[name] = guarantee if isinstance(guarantee, Result) else _run(name, guarantee, _Ops(ops), table)
     return by_name
 
 

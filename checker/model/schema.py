@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from onethrone import _old_api, _old_names
+from onethrone import _old_names
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
 from onethrone.checker.model.levels import NO_POLICY, WarningPolicy
 from onethrone.checker.model.quorums import Quorum
@@ -225,7 +225,6 @@ class RecordedReplication(Replication, frozen=True):
 
 class KnownLimit(
     msgspec.Struct,
-    metaclass=_old_api.StructWithOldKeywords,
     frozen=True,
     forbid_unknown_fields=True,
     omit_defaults=True,

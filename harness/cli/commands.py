@@ -22,7 +22,6 @@ from onethrone.checker.text import synonyms
 from onethrone.declarations.commands import HelpSection, Subcommand
 from onethrone.extension import ExtensionPoint, PluginError
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
-from onethrone.harness.cli import old_options
 from onethrone.harness.results.folder import folder_of_error
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.process.exit_codes import HARNESS_FAILED, INTERRUPTED, PASSED, WRONG_INPUT
@@ -102,17 +101,14 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Finds the subcommand as click does, and translates deprecated names in its arguments."""
+        """Finds the subcommand as click does, and suggests one if the name is mistyped."""
         try:
-            name, command, arguments = super().resolve_command(ctx, args)
+            return super().resolve_command(ctx, args)
         except click.UsageError:
             # click suggests only commands that are registered with the group, and ours are imported on demand.
             if close := difflib.get_close_matches(args[0], [*subcommands(), "--help"], n=1):
                 ctx.fail(f"No such command {args[0]!r}. Did you mean {close[0]!r}?")
             raise
-        if command is not None:
-            arguments = old_options.upgrade(command, arguments, quiet=ctx.resilient_parsing)
-        return name, command, arguments
 
     def invoke(self, ctx: click.Context) -> Any:
         """Runs the subcommand with a default progress display. Reports a broken pipe as HarnessError."""

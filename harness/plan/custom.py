@@ -1,6 +1,6 @@
 """Loads custom guarantees and workloads (docs/custom-checks.md). A plan names each by a *reference*:
 
-    no-lost-puts                       an entry point in the group `onethrone.guarantees` or `onethrone.workloads`
+    no-lost-puts                       a plug-in's `Offer` to "--guarantee" or "--workload"
     mypackage.checks:no_lost_puts      in a module that is installed, or in the working directory
     /home/me/checks.py:no_lost_puts    in a file
 
@@ -10,14 +10,13 @@ The rules:
     that reference in this process returns the same object.
 2.  Another process can load the object only if it has a name in its module. A lambda or a closure has none, and its
     reference ends in `#` and a number.
-3.  Loading runs code, so a reference from a run's folder needs trust (`harness.plan.trust`). An entry point does not.
+3.  Loading runs code, so a reference from a run's folder needs trust (`harness.plan.trust`). A plug-in does not.
 """
 
 from __future__ import annotations
 
 import functools
 import importlib
-import importlib.metadata
 import importlib.util
 import inspect
 import itertools
@@ -31,11 +30,11 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal
 
-from onethrone import _old_api, _old_files, _old_names
 from onethrone.checker import catalog
 from onethrone.checker.guarantees import custom
 from onethrone.checker.model.results import Result
 from onethrone.checker.model.schema import CLIENT_TIMEOUT_S
+from onethrone.extension import Loader, offers_to
 from onethrone.harness import UsageError
 from onethrone.harness.plan import toml_document, trust
 from onethrone.harness.plan.options import DEFAULT_WORKLOAD, NO_WORKLOAD
@@ -54,17 +53,9 @@ _numbers = itertools.count(1)
 _import_lock = threading.RLock()
 
 
-def installed(kind: Kind) -> dict[str, str]:
-    """Maps the name of each installed guarantee or workload (an entry point) to its `MODULE:NAME`."""
-    group = f"onethrone.{kind}s"
-    old_group = _old_files.old_name(group, _old_names.ENTRY_POINT_GROUPS)
-    targets = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=group)}
-    if old_group != group:
-        for entry in importlib.metadata.entry_points(group=old_group):
-            if entry.name not in targets:
-                _old_api.warn(f"the entry point group {old_group}, which has {entry.name},", group)
-                targets[entry.name] = entry.value
-    return targets
+def installed(kind: Kind) -> dict[str, Loader[object]]:
+    """Returns the loader of each custom guarantee or workload that a plug-in offers, by name."""
+    return offers_to(f"--{kind}")
 
 
 def name_of(reference: str) -> str:
@@ -201,27 +192,36 @@ def load(reference: str, kind: Kind) -> Any:
     """Imports and returns the guarantee function or the workload class that a reference names. Raises UsageError."""
     if (code := _objects.get(reference)) is not None:
         return _checked(code, kind)
-    target = reference if ":" in reference else installed(kind).get(reference)
-    if target is None:
-        raise UsageError(
-            f"no {kind} called {reference!r} is installed{did_you_mean(reference, installed(kind))}",
-            remedy=f"To use your own {kind}, pass it as FILE.py:NAME or MODULE:NAME.",
-        )
-    module_name, _, name = target.rpartition(":")
+    if ":" not in reference:
+        return _checked(_load_installed(reference, kind), kind)
+    module_name, _, name = reference.rpartition(":")
     if "#" in name:
         raise UsageError(
-            f"{target.rpartition('#')[0]} cannot be imported outside the process that started the run; "
+            f"{reference.rpartition('#')[0]} cannot be imported outside the process that started the run; "
             "define it at the top level of a module"
         )
     try:
         with _import_lock:
-            module = _import(module_name, may_be_local=target == reference)
+            module = _import(module_name)
     except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's code may raise anything
         why = error.message if isinstance(error, UsageError) else custom.describe_error(error)
         raise UsageError(f"{reference} cannot be loaded: {why}") from None
     if (code := _attribute(module, name)) is None:
         raise UsageError(f"{module_name} has no {name!r}{did_you_mean(name, vars(module))}")
     return _checked(code, kind)
+
+
+def _load_installed(name: str, kind: Kind) -> object:
+    loaders = installed(kind)
+    if name not in loaders:
+        raise UsageError(
+            f"no {kind} called {name!r} is installed{did_you_mean(name, loaders)}",
+            remedy=f"To use your own {kind}, pass it as FILE.py:NAME or MODULE:NAME.",
+        )
+    try:
+        return loaders[name]()
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's code may raise anything
+        raise UsageError(f"{name} cannot be loaded: {custom.describe_error(error)}") from None
 
 
 def _checked(code: Any, kind: Kind) -> Any:
@@ -243,17 +243,13 @@ def _attribute(module: ModuleType | None, name: str) -> Any:
     return functools.reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module)
 
 
-def _import(name: str, *, may_be_local: bool) -> ModuleType:
-    """Imports a module by its name, or by its path if that ends in `.py`.
-
-    With `may_be_local`, a named module may also come from the working directory.
-    """
+def _import(name: str) -> ModuleType:
+    """Imports a file, or a module that is installed or in the working directory."""
     if name.endswith(".py"):
         return _import_file(Path(name).resolve())
     if not all(part.isidentifier() for part in name.split(".")):
         raise UsageError("expected FILE.py:NAME or MODULE:NAME")
-    if may_be_local:
-        registry.allow_imports(name, Path.cwd())
+    registry.allow_imports(name, Path.cwd())
     return importlib.import_module(name)
 
 

@@ -35,12 +35,13 @@ from typing import Any
 
 import msgspec
 
-from onethrone import _old_api, _old_files
+from onethrone import _old_files
 from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.plan.options import ScheduleData
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats import durations, toml
 from onethrone.harness.util.formats.toml import Document, Problem
+from onethrone.harness.util.process.embedding import warn_caller
 from onethrone.nemesis import faults, target_lists, targets
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.fault_types.members import spares_needed
@@ -125,7 +126,8 @@ def complete(data: ScheduleData, servers: int, seed: int, services: Services = N
     except (TypeError, ValueError):
         raise UsageError("must contain only dicts, lists, strings and numbers", where="schedule") from None
     for rename in toml.upgrade(document, "schedule", "schedule", quiet=True):
-        _old_api.warn(_old_files.dotted(rename.old), _old_files.dotted(rename.new))
+        old, new = _old_files.dotted(rename.old), _old_files.dotted(rename.new)
+        warn_caller(f"{old} is deprecated; use {new}", DeprecationWarning)
     return _build(document, "schedule", (), servers, seed, services)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from onethrone.declarations.commands import Subcommand
+from onethrone.extension import Offer
 from onethrone.plugin import Plugin
 
 
@@ -10,6 +11,12 @@ def _command() -> object:
     from onethrone.plugins.incidents.command import command
 
     return command
+
+
+def _import_logs() -> object:
+    from onethrone.plugins.incidents.api import import_logs
+
+    return import_logs
 
 
 PLUGIN = Plugin(
@@ -20,4 +27,5 @@ PLUGIN = Plugin(
             "import", "Analyze the logs of a real incident, and guess its faults.", "Reproduce a failure", _command
         ),
     ),
+    offers=(Offer("onethrone", "import_logs", _import_logs),),
 )

@@ -31,7 +31,6 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from onethrone import _old_api
 from onethrone.api import Run, describe_warnings
 from onethrone.checker.model.levels import WarningPolicy
 from onethrone.cluster import Cluster, describe_inconclusive
@@ -460,7 +459,7 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
                 )
             if marker.args:
                 options["system"] = marker.args[0]
-            options |= _old_api.current_keywords("run", marker.kwargs)
+            options |= marker.kwargs
     given = {name: config.getoption(f"onethrone_{name}") for name in KEYWORDS}
     if given["system"] and "candidate" in options:  # the command line replaces the whole system
         options = {name: value for name, value in options.items() if name not in candidate_options.KEYWORDS}

@@ -15,18 +15,14 @@ Example:
 """
 
 # Every suite in the environment loads this file, with whatever pytest it has.  So it only declares things, and imports
-# `_pytest_clusters`, which does the work, when a test first asks for one of the fixtures.
+# `clusters`, which does the work, when a test first asks for one of the fixtures.
 
 from __future__ import annotations
 
-import argparse
-import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
-
-from onethrone import _old_names
 
 if TYPE_CHECKING:
     from onethrone.cluster import Cluster
@@ -51,7 +47,6 @@ _POLICY = {
     "fail_on": "Fail a test if its run has a warning with one of these codes, or with `all`, any warning.",
     "accept": "Do not report the warnings with these codes, because they are expected.",
 }
-_OLD_OPTIONS = {old: new for old, new in _old_names.OPTIONS.items() if old.startswith("--onethrone-")}
 _UPLOAD = "For a test from a packed run: supply a file or folder that `onethrone pack` left out. Can be repeated."
 _CONTEXT = "Run Kubernetes plans on this kubeconfig context. This confirms that you may inject faults there."
 _CONSENT = "Allow faults on hosts that Onethrone did not create. This confirms that you have the owner's permission."
@@ -73,32 +68,10 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     group.addoption("--onethrone-yes-i-own-these-hosts", action="store_true", help=_CONSENT)
     group.addoption("--onethrone-allow-context", metavar="NAME", help=_CONTEXT)
     group.addoption("--onethrone-upload", action="append", metavar="PATH", help=_UPLOAD)
-    for option in _OLD_OPTIONS:
-        group.addoption(option, help=argparse.SUPPRESS)
-
-
-def _accept_old_option(config: pytest.Config, old_option: str, new_option: str) -> None:
-    """Lets an option of release 0.5, or its ini key, set the option that replaced it."""
-    old_key, new_key = (option.removeprefix("--").replace("-", "_") for option in (old_option, new_option))
-    config._parser.addini(old_key, "")  # only now, because `pytest --help` lists every ini key that it knows
-    if value := config.getoption(old_key):
-        old, new, has_both = old_option, new_option, config.getoption(new_key) not in (None, value)
-    elif value := config.getini(old_key):
-        old, new, has_both = old_key, new_key, bool(config.getini(new_key))
-    else:
-        return
-    if has_both:
-        raise pytest.UsageError(f"{old} is the old name of {new}, which is also set; remove one")
-    if not hasattr(config, "workerinput"):  # xdist's workers would repeat the notice
-        print(f"onethrone: {old} is deprecated; use {new}", file=sys.stderr)
-    setattr(config.option, new_key, config.getoption(new_key) or value)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Registers the `onethrone` marker, and translates deprecated options."""
-    if not config.getoption("help", False):
-        for old, new in _OLD_OPTIONS.items():
-            _accept_old_option(config, old, new)
+    """Registers the `onethrone` marker."""
     config.addinivalue_line(
         "markers",
         "onethrone(system=None, scope='function', **options): describe the cluster that the `cluster` fixture starts. "

@@ -1,38 +1,26 @@
-"""The files, options and Python names of release 0.5 keep working (`onethrone._old_names`)."""
+"""The files of release 0.5 keep working (`onethrone._old_names`)."""
 
 from __future__ import annotations
 
-import dataclasses
-import importlib
-import importlib.metadata
-import inspect
 import json
 import re
 import runpy
 import shutil
-import subprocess
-import sys
 import tarfile
-import types
-import warnings
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, get_args, get_origin
 
-import click
 import msgspec
 import pytest
 
 import onethrone as api
-from onethrone import _old_files, _old_names, errors, systems, testing
+from onethrone import _old_files, _old_names, systems
 from onethrone.checker import catalog, history, verdict
 from onethrone.checker.conclusions import scenario_evidence
-from onethrone.checker.model import results
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaign_plan
-from onethrone.harness.cli import commands, old_options
-from onethrone.harness.plan import custom, trust, written_schedule
 from onethrone.harness.plan import file as plan_file
+from onethrone.harness.plan import trust, written_schedule
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.reproduce.pack.inputs import Inputs
 from onethrone.harness.results import shrink_file, verdict_file
@@ -45,9 +33,7 @@ from onethrone.plugins.leases.systems import file as lease_file
 from onethrone.plugins.system_files import schema as system_file
 from onethrone.plugins.system_files.tables import SystemFile
 from tests.journeys.command import onethrone
-
-PUBLIC_MODULES = [importlib.import_module(f"onethrone.{name}") for name in ("api", "cluster", "hosts")]
-PUBLIC_MODULES += [errors, systems, testing]
+from tests.support.paths import PRODUCT
 
 
 @pytest.fixture(scope="module")
@@ -126,39 +112,10 @@ def test_new_values_exist_and_old_values_do_not(names: dict[str, str], known: An
 
 def test_new_codes_and_saved_keys_appear_in_the_source() -> None:
     root = Path(__file__).parents[2]
-    source = "\n".join(file.read_text() for name in ("checker", "harness") for file in (root / name).rglob("*.py"))
+    source = "\n".join(file.read_text() for name in PRODUCT for file in (root / name).rglob("*.py"))
     keys = {path.rpartition(".")[2] for table in _old_names.RESULT_KEYS.values() for path in table.values()}
     assert [key for key in keys if key not in source] == []
     assert [code for code in _old_names.FINDING_CODES.values() if f'"{code}"' not in source] == []
-
-
-def all_commands(group: click.Group) -> Iterator[click.Command]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        assert command is not None
-        yield from all_commands(command) if isinstance(command, click.Group) else [command]
-
-
-def test_new_options_exist_and_old_options_do_not(pytestconfig: pytest.Config) -> None:
-    options = {name for command in all_commands(commands.onethrone) for param in command.params for name in param.opts}
-    options |= {f"--{name.replace('_', '-')}" for name in vars(pytestconfig.option) if name.startswith("onethrone_")}
-    assert {*_old_names.OPTIONS.values(), *_old_names.PLACES["options"]} <= options
-    assert [name for name in _old_names.OPTIONS if name in options and not name.startswith("--onethrone-")] == []
-
-
-@pytest.mark.parametrize("name", [*_old_names.PYTHON_NAMES.values(), *_old_names.PLACES["python"]])
-def test_new_python_name_exists(name: str) -> None:
-    public = {"Verdict": verdict.Verdict, "Result": results.Result}
-    public |= {name: getattr(module, name) for module in PUBLIC_MODULES for name in module.__all__}
-    path, _, keyword = name.removesuffix(")").partition("(")
-    owner_name, _, attribute = path.partition(".")
-    owner = results.ViolationRecord if name == "Violation.explained_by" else public[owner_name]
-    if keyword:
-        parameters = inspect.signature(getattr(owner, attribute) if attribute else owner).parameters
-        assert keyword in parameters or ("options" in parameters and keyword in api.Options.__annotations__)
-    elif attribute:
-        assert hasattr(owner, attribute) or attribute in inspect.get_annotations(owner)
 
 
 # ---- files that users write ------------------------------------------------------------------------------------------
@@ -351,10 +308,9 @@ def test_search_recognizes_the_schedules_that_it_has_tried(old: Path) -> None:
     assert ("unique-leader",) in [record.violated for record in records if record.schedule == smallest]
 
 
-def test_generated_test_still_finds_its_bug(old: Path) -> None:
+def test_case_in_a_generated_test_loads(old: Path) -> None:
     module = runpy.run_path(str(old / "shrunk/test_half_quorum.py"))
-    with pytest.deprecated_call(match="broken"), pytest.raises(AssertionError):
-        module["test_evidence_is_kept"]()
+    assert "evidence" in module["CASE"].run().violated
 
 
 def test_schedule_in_a_generated_test_loads(old: Path) -> None:
@@ -365,139 +321,11 @@ def test_schedule_in_a_generated_test_loads(old: Path) -> None:
     assert "kind" in module["SCHEDULE"]["faults"][0]
 
 
-# ---- options ---------------------------------------------------------------------------------------------------------
-
-
-def test_old_option_and_value_work_with_a_notice() -> None:
-    arguments = ("run", "--hosts", "lab:3", "--seed", 1, "--dry-run")
-    result = onethrone(*arguments, "--kinds", "kill,cut-clients").expect(0)
-    assert result.stdout == onethrone(*arguments, "--faults", "kill,isolate-clients").expect(0).stdout
-    assert "onethrone: --kinds is deprecated; use --faults\n" in result.stderr
-    assert "onethrone: cut-clients is deprecated; use isolate-clients\n" in result.stderr
-    assert "--kinds" not in onethrone("run", "--help").stdout
-
-
-def test_old_argument_of_list_works() -> None:
-    result = onethrone("list", "promises").expect(0)
-    assert result.stdout == onethrone("list", "guarantees").stdout
-    assert "promises is deprecated; use guarantees" in result.stderr
-
-
-def test_old_environment_variable_works(monkeypatch: pytest.MonkeyPatch) -> None:
-    arguments = ("run", "--hosts", "lab:3", "--seed", 1, "--dry-run")
-    expected = onethrone(*arguments, "--faults", "pause").expect(0).stdout
-    monkeypatch.setenv("ONETHRONE_RUN_KINDS", "pause")
-    result = onethrone(*arguments).expect(0)
-    assert result.stdout == expected
-    assert "ONETHRONE_RUN_KINDS is deprecated; use ONETHRONE_RUN_FAULTS" in result.stderr
-
-
-def test_only_options_are_translated() -> None:
-    run = next(command for command in all_commands(commands.onethrone) if command.name == "run")
-    arguments = ["--candidate", "--kinds", "--name", "cut-clients", "--promise=a.py:takeover", "--", "--kinds"]
-    expected = ["--candidate", "--kinds", "--name", "cut-clients", "--guarantee=a.py:takeover", "--", "--kinds"]
-    assert old_options.upgrade(run, arguments, quiet=True) == expected
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("arguments", [["--onethrone-unknown=fail"], ["-o", "onethrone_unknown=fail"]])
-def test_old_pytest_option_and_marker_keyword_work(tmp_path: Path, arguments: list[str]) -> None:
-    test = """
-import pytest
-
-@pytest.mark.onethrone(kinds=["kill"])
-def test_it(onethrone_options, pytestconfig):
-    assert onethrone_options["faults"] == ["kill"]
-    assert pytestconfig.getoption("onethrone_inconclusive") == "fail"
-"""
-    write(tmp_path / "test_it.py", test)
-    command = [sys.executable, "-m", "pytest", "--strict-config", *arguments]
-    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
-    assert "unknown is deprecated; use " in result.stderr
-    assert "DeprecationWarning" in result.stdout
-
-
-# ---- Python ----------------------------------------------------------------------------------------------------------
-
-
-def test_old_name_of_a_class_warns_in_the_callers_file() -> None:
-    with pytest.deprecated_call(match="PromiseViolated is deprecated; use GuaranteeViolated") as caught:
-        assert untyped(errors).PromiseViolated is errors.GuaranteeViolated
-    assert caught[0].filename == __file__
-    assert not hasattr(errors, "PromiseClaim")
-
-
-def test_plug_in_describes_the_same_system(old: Path) -> None:
-    with pytest.deprecated_call():
-        module = runpy.run_path(str(old / "examples/rabbitmq/onethrone_rabbitmq/system.py"))
-    with pytest.deprecated_call(match="boot_bound_s"):
-        profile = module["RabbitMQ"](module["RabbitSettings"](), systems.Ensemble({})).profile()
-    assert (profile.timing.boot_deadline_s, profile.guarantees[0].deadline_s) == (150, 20)
-
-
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_old_keywords_and_values_of_classes_work() -> None:
-    spec = untyped(systems.GuaranteeSpec)(promise="takeover", kind="within", bound_s=5)
-    assert spec == systems.GuaranteeSpec("failover", "within", 5)
-    assert dataclasses.replace(spec, bound_s=7).deadline_s == 7
-    assert (spec.promise, spec.bound_s) == ("takeover", 5)
-    assert untyped(systems.KnownLimit)(kind="loss") == systems.KnownLimit(type="loss")
-
-
-def test_custom_checks_work(old: Path) -> None:
-    with pytest.deprecated_call(match=r"check\(promises=\.\.\.\) is deprecated"):
-        run = untyped(api.check)(
-            old / "runs/lease", promises=[f"{old}/examples/custom-checks/checks.py:no_put_is_lost"]
-        )
-    assert "no-put-is-lost" in run.untested
-    with pytest.deprecated_call(match=r"Run\.unknown"):
-        assert run.unknown == run.inconclusive
-
-
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
-@pytest.mark.parametrize("name", ["cut-port", "partition-port"])
-def test_custom_guarantee_sees_a_fault_under_the_name_that_it_uses(tmp_path: Path, name: str) -> None:
-    checks = write(tmp_path / "checks.py", f"def no_cut(ops):\n    assert all(op.f != {name!r} for op in ops)\n")
-    schedule = [{"type": "partition-port", "port": 2888, "targets": "leader", "for_s": 1}]
-    run = api.simulate(seed=1, servers=3, schedule=schedule, results=tmp_path / "results")
-    checked = api.check(run.folder, guarantees=[f"{checks}:no_cut"])
-    assert [violation.guarantee for violation in checked.violations] == ["no-cut"]
-
-
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_old_fault_types_of_a_plug_in_are_translated() -> None:
-    limit = systems.KnownLimit("partition-port", "leader")
-    assert untyped(systems.KnownLimit)(kind="cut-port", role="leader") == limit
-    assert systems.KnownLimit("cut-port", "leader") == limit
-    assert list(systems.DesignedExit(faults=untyped(frozenset({"cut-port"})), status=3).faults) == ["partition-port"]
-    unsupported = types.MappingProxyType({"cut-port": "why"})
-    server = untyped(systems.ServerSpec)(identity="a", command=None, parser=None, unsupported_faults=unsupported)
-    assert server.unsupported_faults == {"partition-port": "why"}
-
-
 def test_in_force_answer_may_have_a_space_before_the_colon() -> None:
     assert json.loads(_old_files.upgrade_saved(b'{ "deciders" : ["a"] }', "[in_force]")) == {"coordinators": ["a"]}
 
 
-def test_old_keywords_of_a_cluster_work() -> None:
-    with pytest.deprecated_call():
-        cluster = untyped(api.Cluster)(kinds=["cut-clients"])
-    assert cluster._options["faults"] == ["isolate-clients"]
-    with pytest.deprecated_call(match="'acting' is deprecated; use 'working'"):
-        assert cluster._names(["acting"]) == ["working"]
-    with pytest.raises(TypeError, match="both faults and its old name kinds"):
-        untyped(api.Cluster)(kinds=["kill"], faults=["pause"])
-
-
-def test_old_entry_point_group_works(monkeypatch: pytest.MonkeyPatch) -> None:
-    entry = importlib.metadata.EntryPoint("mine", "package:check", "onethrone.promises")
-    monkeypatch.setattr(importlib.metadata, "entry_points", lambda group: [entry] if group == entry.group else [])
-    with pytest.deprecated_call(match=r"use onethrone\.guarantees"):
-        assert custom.installed("guarantee") == {"mine": "package:check"}
-
-
-def test_new_names_do_not_warn(old: Path) -> None:
-    with warnings.catch_warnings():
-        warnings.simplefilter("error")
-        assert not testing.held(api.check(old / "shrunk", guarantees=[]), guarantee="evidence")
+def test_old_options_and_keywords_are_refused() -> None:
+    assert "--kinds" in onethrone("run", "--hosts", "lab:3", "--dry-run", "--kinds", "kill").expect(254).stderr
+    with pytest.raises(UsageError, match="kinds"):
+        untyped(api.run)(kinds=["kill"])

@@ -2,6 +2,10 @@
 
 from pathlib import Path
 
+import onethrone
+
+PRODUCT = onethrone._FOLDERS
+CORE = tuple(folder for folder in PRODUCT if folder != "plugins")
 ROOT = Path(__file__).resolve().parents[2]
 TESTS = ROOT / "tests"
 HISTORIES = TESTS / "histories"

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import sys
+import warnings
 from collections.abc import Iterator
 from contextvars import ContextVar
 
@@ -41,3 +42,11 @@ def notify(text: str) -> None:
         return
     with contextlib.suppress(OSError):
         print(f"onethrone: {text}", file=sys.stderr, flush=True)
+
+
+def warn_caller(message: str, category: type[Warning]) -> None:
+    """Issues a warning for the first caller outside Onethrone, where Python and pytest show it."""
+    frame, level = sys._getframe(), 1
+    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == "onethrone":
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, category, stacklevel=level)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import runpy
 import shutil
 import sys
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ import pytest
 
 import onethrone
 from onethrone.checker.history.custom import FIRST_PROCESS
+from onethrone.extension import Offer
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.plan import custom
@@ -23,8 +25,10 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import Untrusted
 from onethrone.harness.results import verdict_file
 from onethrone.harness.runs.options import plan_of
+from onethrone.plugin import Plugin
 from tests.checker.history_builder import good
 from tests.support.outputs import command, texts
+from tests.support.plugins import installed_plugins
 
 CHECKS = '''
 import onethrone
@@ -120,18 +124,16 @@ def test_wrong_code_is_refused_before_the_run(options: dict[str, Any], why: str)
         planned(**options)
 
 
-def test_entry_points_are_listed_and_need_no_trust(checks: Path, monkeypatch: Any, capsys: Any) -> None:
-    (info := checks.with_name("mine-1.dist-info")).mkdir()
-    (info / "METADATA").write_text("Name: mine\nVersion: 1\n")
-    (info / "entry_points.txt").write_text(
-        "[onethrone.guarantees]\nputs-work = custom_checks:no_put_fails\nbad = no:no\n"
-    )
-    monkeypatch.syspath_prepend(checks.parent)
-    rows = {row["name"]: row for row in json.loads(command(capsys, "list", "guarantees", "--json")[1])["guarantees"]}
+def test_the_guarantees_of_plug_ins_are_listed_and_need_no_trust(checks: Path, capsys: Any) -> None:
+    good = Offer("--guarantee", "puts-work", lambda: runpy.run_path(str(checks))["no_put_fails"])
+    bad = Offer("--guarantee", "bad", lambda: runpy.run_module("no"))
+    (file := checks.with_name("plan.toml")).write_text('guarantees = ["puts-work"]\n')
+    with installed_plugins(Plugin(name="mine", summary="", offers=(good, bad))):
+        listed = json.loads(command(capsys, "list", "guarantees", "--json")[1])["guarantees"]
+        assert load(file, of_run=True).guarantees == ("puts-work",)
+    rows = {row["name"]: row for row in listed}
     assert rows["puts-work"]["description"] == "Every put <succeeds>."
     assert rows["bad"]["description"].startswith("Cannot be loaded")
-    (file := checks.with_name("plan.toml")).write_text('guarantees = ["puts-work"]\n')
-    assert load(file, of_run=True).guarantees == ("puts-work",)
 
 
 def test_check_runs_the_guarantees_of_your_own_run_again(run: Path, capsys: Any) -> None:

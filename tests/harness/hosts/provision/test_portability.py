@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.harness.hosts.provision import lab, supervisor
 from tests.support.labs import ssh
-from tests.support.paths import ROOT
+from tests.support.paths import PRODUCT, ROOT
 
 OPTIONAL_CALLS = {
     "os": ("pidfd_open", "P_PIDFD", "memfd_create", "unshare", "setns", "eventfd", "copy_file_range", "getrandom"),
@@ -21,7 +21,7 @@ OPTIONAL_CALLS = {
 def test_the_product_uses_no_call_that_a_build_of_python_may_lack() -> None:
     names = [rf"{module}\.{name}\b" for module, names in OPTIONAL_CALLS.items() for name in names]
     pattern = re.compile(rf"(?<![\w`])(?:{'|'.join(names)})")
-    sources = [path for folder in ("harness", "nemesis", "node", "checker") for path in (ROOT / folder).rglob("*.py")]
+    sources = [path for folder in PRODUCT for path in (ROOT / folder).rglob("*.py")]
     assert [(path.name, match[0]) for path in sources for match in pattern.finditer(path.read_text())] == []
 
 

@@ -12,12 +12,11 @@ from typing import Any
 
 import pytest
 
-import onethrone
 from onethrone.harness.plan import file, written_schedule
 from onethrone.harness.runs.dry_run import dry_run
 from onethrone.harness.systems import registry
 from onethrone.plugins.etcd.system import Etcd
-from onethrone.plugins.incidents import guessed_release
+from onethrone.plugins.incidents import api, guessed_release
 from onethrone.plugins.incidents.analysis import summarize
 from onethrone.plugins.incidents.importer import guess
 from tests.support.paths import ROOT
@@ -215,7 +214,7 @@ def test_only_the_release_of_an_import_gives_way_to_the_nearest(
 
 @pytest.mark.slow
 def test_the_walk_through_guesses_the_schedule_that_its_page_shows(tmp_path: Path) -> None:
-    run = onethrone.import_logs(*sorted((ROOT / "examples/incident").glob("*.log")), results=tmp_path)
+    run = api.import_logs(*sorted((ROOT / "examples/incident").glob("*.log")), results=tmp_path)
     page = (ROOT / "docs/incident-tutorial.md").read_text()
     assert (run.folder / "schedule.toml").read_text() in page
     assert (ROOT / "examples/incident/test_returning_follower.py").read_text().split('"""\n\n')[1] in page

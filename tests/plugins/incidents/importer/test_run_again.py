@@ -13,6 +13,7 @@ import pytest
 import onethrone
 from onethrone.checker.history import read
 from onethrone.harness.plan import written_schedule
+from onethrone.plugins.incidents import api
 from onethrone.plugins.incidents.report.comparison import compare_run_folder
 from tests.support.paths import ROOT
 
@@ -35,7 +36,7 @@ def is_guessed_right(system: str, fault_type: str, folder: Path) -> bool:
     for log in incident.folder.glob("n?/server.log"):
         logs.append(folder / f"{log.parent.name}.log")
         logs[-1].write_bytes(b"".join(line for line in log.read_bytes().splitlines(True) if not VERBOSE.search(line)))
-    imported = onethrone.import_logs(*logs, results=folder)
+    imported = api.import_logs(*logs, results=folder)
     faults = [(guess.type, guess.targets) for guess in written_schedule.load(imported.folder / "schedule.toml").faults]
     again = onethrone.run(schedule=imported, results=folder)
     print(system, fault_type, faults, moved_the_lead(incident), moved_the_lead(again))
@@ -58,7 +59,7 @@ def test_a_new_fault_is_guessed_and_only_its_replay_matches(
 ) -> None:
     fault = {"type": fault_type, "targets": "leader", "at": "4s", "for": "10s", **params}
     incident = onethrone.run("etcd", schedule=[fault], results=tmp_path)
-    imported = onethrone.import_logs(*incident.folder.glob("n?/server.log"), results=tmp_path)
+    imported = api.import_logs(*incident.folder.glob("n?/server.log"), results=tmp_path)
     assert [guess.type for guess in written_schedule.load(imported.folder / "schedule.toml").faults] == [fault_type]
     for is_right in (True, False):
         again = onethrone.run(schedule=imported, results=tmp_path)

@@ -9,6 +9,7 @@ import pytest
 
 import onethrone
 from onethrone.harness import UsageError
+from onethrone.plugins.incidents import api
 from tests.plugins.incidents.importer.logs import etcd, import_paths, import_texts, zookeeper
 from tests.support.outputs import command
 
@@ -102,7 +103,7 @@ def test_a_symptom_that_repeats_is_counted(tmp_path: Path) -> None:
 def test_a_log_of_which_nothing_is_understood_is_an_error(text: str, problem: str, tmp_path: Path) -> None:
     (tmp_path / "one.log").write_text(text)
     with pytest.raises(UsageError, match=problem):
-        onethrone.import_logs(tmp_path / "one.log", results=tmp_path / "results")
+        api.import_logs(tmp_path / "one.log", results=tmp_path / "results")
     assert not (tmp_path / "results").exists()
 
 
@@ -126,10 +127,10 @@ def test_the_command_makes_a_folder_that_check_gives_the_same_verdict(
 @pytest.mark.slow
 def test_the_api_returns_a_run_that_never_passes(tmp_path: Path) -> None:
     (tmp_path / "one.log").write_text(zookeeper(1, ONE))
-    run = onethrone.import_logs(tmp_path / "one.log", zone="+02:00", results=tmp_path / "results")
+    run = api.import_logs(tmp_path / "one.log", zone="+02:00", results=tmp_path / "results")
     assert (run.valid, [reason.code for reason in run.inconclusive]) == ("unknown", ["faults-unknown"])
     with pytest.raises(UsageError, match=r"^zone: "):
-        onethrone.import_logs(tmp_path / "one.log", zone="Mars", results=tmp_path / "results")
+        api.import_logs(tmp_path / "one.log", zone="Mars", results=tmp_path / "results")
 
 
 def test_a_release_and_a_cluster_id_cannot_forge_lines_of_the_output(tmp_path: Path) -> None:
@@ -137,3 +138,7 @@ def test_a_release_and_a_cluster_id_cannot_forge_lines_of_the_output(tmp_path: P
     texts = {name: etcd(name, "0 starts 1; 1 leads 2", cluster=f"{name}\nValid") for name in "ab"}
     result = import_texts(tmp_path, {n: text.replace('"starting an etcd server"', forged) for n, text in texts.items()})
     assert (result.imported.version, list(result.ops[0].value["groups"])) == ("3.4.1", ["a Valid", "b Valid"])
+
+
+def test_import_logs_is_a_name_of_the_package() -> None:
+    assert onethrone.import_logs is api.import_logs  # type: ignore[attr-defined]

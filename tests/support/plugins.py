@@ -1,0 +1,40 @@
+"""Installs a plug-in for the length of a test, through a real entry point."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from onethrone import extension
+from onethrone.plugin import Plugin
+
+
+def write_entry_points(folder: Path, **targets: str) -> None:
+    """Makes `folder` look like site-packages with a package that has these plug-ins, each as MODULE:NAME."""
+    name = "_".join(["test", *targets])
+    info = folder / f"{name}-1.dist-info"
+    info.mkdir()
+    (info / "METADATA").write_text(f"Name: {name}\nVersion: 1\n")
+    lines = [f"[{extension.GROUP}]", *(f"{plugin} = {target}" for plugin, target in targets.items())]
+    (info / "entry_points.txt").write_text("\n".join(lines))
+
+
+@contextlib.contextmanager
+def installed_plugins(*plugins: Plugin, **targets: str) -> Iterator[None]:
+    """Installs plug-ins in this process. `targets` has further entry points, each as MODULE:NAME."""
+    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        for number, plugin in enumerate(plugins):
+            patch.setattr(sys.modules[__name__], f"PLUGIN_{number}", plugin, raising=False)
+            targets[plugin.name] = f"{__name__}:PLUGIN_{number}"
+        write_entry_points(Path(folder), **targets)
+        patch.syspath_prepend(folder)
+        extension._discover.cache_clear()
+        try:
+            yield
+        finally:
+            extension._discover.cache_clear()
