@@ -22,6 +22,8 @@ from onethrone.extension import Declaration, Named, Offer
 
 if TYPE_CHECKING:
     from onethrone.declarations.commands import Subcommand
+    from onethrone.declarations.platforms import PlatformLoaders
+    from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.systems.interface import System
 
 
@@ -42,6 +44,9 @@ class Plugin(Declaration):
     """Systems under test, which `--system NAME` selects."""
 
     # ---- Runs
+
+    platforms: tuple[PlatformLoaders[TraitsReader, object], ...] = ()
+    """Other ways to get hosts and running servers than to start the servers ourselves, over SSH."""
 
     # ---- Faults
 

@@ -1,0 +1,63 @@
+"""What a plan alone says about its platform: who provides the hosts, and who starts the servers.
+
+By default, Onethrone does both. A plug-in can take over either. Checks, dry runs and forecasts go by the traits here,
+and `harness.runs.platform` has the steps that need hosts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, TypeAlias
+
+from onethrone.declarations.platforms import PlatformLoaders
+from onethrone.extension import ExtensionPoint
+
+if TYPE_CHECKING:
+    from onethrone.harness.plan.schema import Plan
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlatformTraits:
+    """How a platform differs from the default, on which Onethrone starts the servers on hosts that it reaches by SSH.
+
+    Attributes:
+        title: Its name in messages, as in "a live cluster cannot run on TITLE".
+        table: The table of the plan that selects it.
+        location: Where the run takes place, as in "testing etcd on LOCATION". Empty if the hosts' names say that.
+        provides_hosts: Whether it supplies the hosts itself, for one run at a time, instead of `[hosts]`.
+        check_options: If it provides hosts, the options with which `onethrone run` checks them without a run.
+        manages_servers: Whether Onethrone configures and starts the servers. If not, it finds them running.
+        why_not_configurable: Unless Onethrone manages the servers, the reason why it cannot change their settings.
+        has_service_hosts: Whether the system's supporting services get hosts of their own.
+        is_disposable: Whether the servers' data is thrown away after the run. If not, clients write slowly, and avoid
+            the values of earlier runs.
+        unsupported_faults: The fault types that cannot work there, each with the reason.
+        default_fault_types: The fault types to pick from if the user chooses none. None leaves that to the system.
+    """
+
+    title: str = "SSH hosts"
+    table: str = "hosts"
+    location: str = ""
+    provides_hosts: bool = False
+    check_options: str = "--dry-run"
+    manages_servers: bool = True
+    why_not_configurable: str = ""
+    has_service_hosts: bool = True
+    is_disposable: bool = True
+    unsupported_faults: Mapping[str, str] = field(default_factory=dict)
+    default_fault_types: tuple[str, ...] | None = None
+
+
+TraitsReader: TypeAlias = "Callable[[Plan], PlatformTraits | None]"
+
+_PLATFORMS: ExtensionPoint[PlatformLoaders[TraitsReader, object]] = ExtensionPoint("platforms")
+
+
+def platform_traits(plan: Plan) -> PlatformTraits:
+    """Returns the traits of the platform on which the plan runs."""
+    # In reverse, so that a platform wins over the one that it builds on.
+    for loaders in reversed(_PLATFORMS.of(("attach", "kubernetes"))):
+        if traits := loaders.traits()(plan):
+            return traits
+    return PlatformTraits()

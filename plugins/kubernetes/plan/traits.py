@@ -1,0 +1,25 @@
+"""What `[kubernetes]` means for checking and forecasting a plan (`harness.plan.platform`)."""
+
+from __future__ import annotations
+
+from onethrone.harness.plan.platform import PlatformTraits
+from onethrone.harness.plan.schema import Plan
+
+
+def read_traits(plan: Plan) -> PlatformTraits | None:
+    """Returns the traits of a run on Kubernetes, or None if the plan runs elsewhere."""
+    table = plan.kubernetes
+    if not table.enabled:
+        return None
+    return PlatformTraits(
+        title="Kubernetes",
+        table="kubernetes",
+        location=f"the Kubernetes context {table.context}",
+        provides_hosts=True,
+        check_options="--allow-context NAME --dry-run",
+        manages_servers=False,
+        why_not_configurable="the servers' settings come from your manifests or chart, and can only be changed there",
+        is_disposable=not table.namespace,
+        unsupported_faults=table.pod_traits.unsupported,
+        default_fault_types=tuple(table.pod_traits.default_fault_types),
+    )
