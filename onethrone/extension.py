@@ -87,10 +87,11 @@ def by_name(point: ExtensionPoint[Named[T]]) -> dict[str, tuple[str, Loader[T]]]
 
     If two plug-ins have the same name there, its loader raises PluginError. Runs that do not use it are unaffected.
     """
-    return _unambiguous(point.installed())
+    return unambiguous(point.installed())
 
 
-def _unambiguous(extensions: Iterable[tuple[str, Named[T]]]) -> dict[str, tuple[str, Loader[T]]]:
+def unambiguous(extensions: Iterable[tuple[str, Named[T]]]) -> dict[str, tuple[str, Loader[T]]]:
+    """Like `by_name`, for pairs of a plug-in's name and one of its extensions."""
     found: dict[str, tuple[str, Loader[T]]] = {}
     for plugin, extension in extensions:
         load = extension.load
@@ -126,7 +127,7 @@ OFFERS: ExtensionPoint[Offer] = ExtensionPoint("offers")
 def offers_to(receiver: str) -> dict[str, Loader[object]]:
     """Returns the loader of everything that is offered to a plug-in, by name."""
     offers = [(plugin, Named(offer.name, offer.load)) for plugin, offer in OFFERS.installed() if offer.to == receiver]
-    return {name: load for name, (_, load) in _unambiguous(offers).items()}
+    return {name: load for name, (_, load) in unambiguous(offers).items()}
 
 
 class Parts:

@@ -23,6 +23,7 @@ from onethrone.extension import Declaration, Named, Offer
 if TYPE_CHECKING:
     from onethrone.declarations.commands import Subcommand
     from onethrone.declarations.platforms import PlatformLoaders
+    from onethrone.declarations.systems import InstalledFile, SystemLoader
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.systems.interface import System
 
@@ -40,8 +41,10 @@ class Plugin(Declaration):
 
     # ---- Systems
 
-    systems: tuple[Named[type[System]], ...] = ()
-    """Systems under test, which `--system NAME` selects."""
+    systems: tuple[Named[type[System]] | InstalledFile, ...] = ()
+    """Systems under test, which `--system NAME` selects. Each is a class or a system file."""
+    system_loaders: tuple[SystemLoader[type[System]], ...] = ()
+    """Ways to make a system from the user's file or folder."""
 
     # ---- Runs
 

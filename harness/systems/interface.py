@@ -36,11 +36,12 @@ from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.model.schema import KnownLimit, LeaseTerms, LookupTimes, Members
 from onethrone.checker.text import synonyms
 from onethrone.checker.text.vocabulary import Vocabulary
+from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
@@ -454,6 +455,11 @@ class Profile:
         services: Supporting services, such as a proxy or a setup job (see `service`). Each gets its own host, in
             addition to the hosts in the plan. Services are not part of the `Ensemble`, and no guarantee covers them. A
             fault can target a service by name, or as one of the coordinators.
+        usual_hosts: The default number of hosts, or 0 for the harness's own default.
+        host_roles: The role of each host of the plan that runs something other than a server of the cluster.
+        election: How the leader is chosen, with the words that messages use for it.
+        plugins: The plug-ins that every run of this system uses, in addition to the one that provides the system.
+        parts: The data of those plug-ins. The harness does not look inside.
     """
 
     name: str
@@ -484,11 +490,11 @@ class Profile:
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
     services: Sequence[ServerSpec] = ()
-
-    @property
-    def election(self) -> ElectionKind:
-        """How the system's leader is chosen."""
-        return AMONG_SERVERS if self.lease is None else THROUGH_LEASE
+    usual_hosts: int = 0
+    host_roles: Mapping[str, str] = field(default_factory=dict)
+    election: ElectionKind = AMONG_SERVERS
+    plugins: Sequence[str] = ()
+    parts: Parts = NO_PARTS
 
     @property
     def lease_time_s(self) -> float:
@@ -685,12 +691,17 @@ class Startup:
         restart: The restart policy for when it exits on its own: `no`, `always`, `unless-stopped`, `on-failure` or
             `on-failure:COUNT`. Once the cluster has formed, a server's exit violates `no-crash` regardless of the
             policy.
+        after_leader: Whether this service uses the cluster instead of supporting it. If so, it starts after the first
+            leader was elected, and no server depends on it.
+        noun: What messages call a service, as in "the service proxy".
     """
 
     name: str = ""
     depends_on: Mapping[str, Condition] = field(default_factory=dict)
     healthcheck: HealthCheck | None = None
     restart: str = "no"
+    after_leader: bool = False
+    noun: str = "service"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -760,6 +771,7 @@ class ServerSpec:
             is not known in advance. If it is too old, the run is refused before any server starts.
         is_application: Whether this service is the user's application. It starts after the first leader was elected,
             and no server depends on it. Only the harness sets this.
+        parts: What plug-ins need to know about this server. The harness does not look inside.
     """
 
     identity: str
@@ -796,6 +808,7 @@ class ServerSpec:
     startup: Startup = field(default_factory=Startup)
     version_checks: Sequence[OldestRelease] = ()
     is_application: bool = False
+    parts: Parts = NO_PARTS
 
     @property
     def argv(self) -> list[str]:

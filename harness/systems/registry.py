@@ -1,12 +1,9 @@
-"""Finds a system's plug-in: by its name, by its class, or by its file.
+"""Finds a system: by its name, by its class, or by its file.
 
-    create("zookeeper", settings, ensemble)          built in, or an entry point in the group `onethrone.systems`
-    create("mongodb", ...)                           a TOML system of the catalog: `catalog/mongodb/system.toml`
-    create("tests.toys.claimant:Claimant", ...)      a class in an importable module, or in the working directory
-    create("./thing.toml", ...)                      a TOML system (`plugins.system_files`)
-
-A built-in system is not registered anywhere.  The system `my-store` is the class `MyStore` in `my_store_system.py` of
-this package, or in `my_store/system.py` if it has several files.  The case of the class's name does not matter.
+create("onethrone", settings, ensemble)          the built-in server
+create("mongodb", ...)                           a class or a system file in a plug-in's `systems`
+create("tests.toys.claimant:Claimant", ...)      a class in an importable module, or in the working directory
+create("./thing.toml", ...)                      a file for one of the plug-ins' `system_loaders`
 """
 
 from __future__ import annotations
@@ -19,32 +16,27 @@ import importlib.util
 import os
 import re
 import sys
-from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 import msgspec
 
-from onethrone.extension import ExtensionPoint, Loader, Named, by_name
+from onethrone.declarations.systems import InstalledFile, SystemLoader, Unlisted
+from onethrone.extension import ExtensionPoint, Loader, Named, unambiguous
 from onethrone.harness import UsageError
 from onethrone.harness.systems import conformance, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
-from onethrone.harness.systems.notation import COMPOSE_NAMES, FILES, NO_IMAGES, is_compose_file
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
+from onethrone.harness.systems.notation import FILES, NO_IMAGES, is_compose_file
 from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.formats import toml
-from onethrone.plugins import catalog
 from onethrone.plugins.incidents.log_formats import LogFormat, SupportsImport
-from onethrone.plugins.kubernetes.systems import kubernetes_files
 
-SYSTEMS: ExtensionPoint[Named[type[System]]] = ExtensionPoint("systems")
+SYSTEMS: ExtensionPoint[Named[type[System]] | InstalledFile] = ExtensionPoint("systems")
+SYSTEM_LOADERS: ExtensionPoint[SystemLoader[type[System]]] = ExtensionPoint("system_loaders")
 DEFAULT = "onethrone"
 LABELED = "labeled"
 """The system of a Kubernetes plan with `leader_label` or `leader_lease`. It is not listed, as it cannot be started."""
-_LEASE = "onethrone.plugins.leases.systems.system"
-"""The module for lease-based elections. It is imported late, because it uses this module to find the lock service."""
-_COMPOSE = "onethrone.plugins.compose.system"
-"""The module for Compose files. It is imported late, because it uses this module to find the members' system."""
 
 
 def _built_in() -> type[System]:
@@ -53,31 +45,69 @@ def _built_in() -> type[System]:
     return Onethrone
 
 
-@cache
-def _plug_ins() -> dict[str, Loader[type[System]]]:
-    """Returns the loader of each installed system, by name. A plug-in cannot replace the built-in server."""
-    return {name: load for name, (_, load) in by_name(SYSTEMS).items()} | {DEFAULT: _built_in}
+def _classes() -> dict[str, tuple[str, Loader[type[System]]]]:
+    """Returns the plug-in and the loader of each system in Python. A plug-in cannot replace the built-in server."""
+    declared = [(plugin, system) for plugin, system in SYSTEMS.installed() if isinstance(system, Named)]
+    return unambiguous(declared) | {DEFAULT: ("", _built_in)}
 
 
-@cache
-def _catalog() -> dict[str, Path]:
-    """Returns the system file of each catalog system that can be started, unless a plug-in has the same name."""
-    return {name: file for name, file in catalog.systems().items() if name not in _plug_ins()}
+def _files() -> dict[str, tuple[str, Loader[Path]]]:
+    """Returns the plug-in and the path of each installed system file, unless a class has the same name."""
+    classes = _classes()
+    return unambiguous(
+        (plugin, Named(system.name, partial(Path, system.path)))
+        for plugin, system in SYSTEMS.installed()
+        if isinstance(system, InstalledFile) and system.name not in classes
+    )
 
 
 def names() -> tuple[str, ...]:
-    """Returns the sorted names of all installed systems, including the catalog's."""
-    return tuple(sorted({*_plug_ins(), *_catalog()}))
+    """Returns the sorted names of all installed systems."""
+    listed = {system.name for _, system in SYSTEMS.installed() if not isinstance(system, Unlisted)}
+    return tuple(sorted({DEFAULT, *listed}))
 
 
 def in_catalog(name: str) -> bool:
-    """Returns True if this is the name of a system file that comes with Onethrone."""
-    return name in _catalog()
+    """Returns True if this is the name of a system file that comes with a plug-in."""
+    return name in _files()
 
 
 def file_of(name: str) -> Path | None:
-    """Returns the system file or Compose file for a path or a catalog name, or None for a Python plug-in."""
-    return Path(name) if name.endswith(FILES) else _catalog().get(name)
+    """Returns the file that describes a system, given its path or its name. Returns None for a system in Python."""
+    if name.endswith(FILES):
+        return Path(name)
+    installed = _files().get(name)
+    return installed[1]() if installed else None
+
+
+def _loader_and_plugin(name: str) -> tuple[SystemLoader[type[System]] | None, str]:
+    if file := file_of(name):
+        for plugin, loader in sorted(SYSTEM_LOADERS.installed(), key=lambda pair: pair[1].rank):
+            # An installed file is a plain system file, and its name has no suffix, so it is not read for keys.
+            if file.name.endswith(loader.suffixes) or (loader.key and _has_key(name, loader.key)):
+                return loader, plugin
+    return None, ""
+
+
+def loader_of(name: str) -> SystemLoader[type[System]] | None:
+    """Returns the loader for a system's file, or None if there is none. The file is not validated."""
+    return _loader_and_plugin(name)[0]
+
+
+def plugins_of(name: str) -> tuple[str, ...]:
+    """Returns the plug-in that declares a system, and the one that loads its file, as far as there are any.
+
+    Nothing is imported or validated, so the name may come from an untrusted run.
+    """
+    declared = _classes().get(name) or _files().get(name)
+    owner = declared[0] if declared else ""
+    return tuple(filter(None, (owner, _loader_and_plugin(name)[1])))
+
+
+def sets_hosts(name: str) -> bool:
+    """Returns True if the system's file decides how many hosts a run has."""
+    loader = loader_of(name)
+    return loader is not None and loader.sets_hosts
 
 
 def is_lease(name: str) -> bool:
@@ -92,45 +122,46 @@ def is_compose(name: str) -> bool:
 
 @cache
 def member_hosts(name: str) -> tuple[str, ...]:
-    """Returns the hosts of a Compose file's cluster members, also if that file is a lease test's lock service.
-
-    Empty for other systems, or if loading fails.
-    """
+    """Returns the names that a system's file gives to the first hosts. Empty if it gives none, or if loading fails."""
     try:
-        return load(name).member_hosts if is_compose(name) or is_lease(name) else ()  # type: ignore[attr-defined]
+        return getattr(load(name), "member_hosts", ()) if sets_hosts(name) else ()
     except UsageError:
         return ()
 
 
 def compose_file_in(name: str) -> str:
-    """Returns the path of the Compose file if `name` is a folder that has one, and otherwise `name` itself.
+    """Returns the path of the system's file if `name` is a folder that has one, and otherwise `name` itself.
 
     The name of an installed system is never taken for a folder. Raises UsageError if the name is clearly the path of a
-    folder without a Compose file, or if it refers to Kubernetes files.
+    folder without such a file, or if a loader refuses it.
     """
     if not name or name in names():
         return name
-    path = next(filter(os.path.isfile, (os.path.join(name, file) for file in COMPOSE_NAMES)), "")
-    if not path:
-        refuse_kubernetes(name)
-    if not path and os.path.isdir(name) and (name.startswith((".", "/")) or name.endswith("/")):
+    nouns = {file: loader.noun for _, loader in SYSTEM_LOADERS.installed() for file in loader.names_in_folder}
+    for file in nouns:
+        if os.path.isfile(path := os.path.join(name, file)):
+            return path
+    refuse_kubernetes(name)
+    if nouns and os.path.isdir(name) and (name.startswith((".", "/")) or name.endswith("/")):
         raise UsageError(
-            f"found no Compose file in this folder (looked for {', '.join(COMPOSE_NAMES)})",
+            f"found no {' or '.join(dict.fromkeys(nouns.values()))} in this folder (looked for {', '.join(nouns)})",
             where=name,
             remedy="Give the path of the file itself.",
         )
-    return path or name
+    return name
 
 
 def refuse_kubernetes(text: str, folder: Path = Path()) -> None:
-    """Raises UsageError if the user named a Kubernetes manifest or a Helm chart as a system.
+    """Raises UsageError if the user named a file or folder that has to be tested in another way than as a system.
 
     `text` is a value of `--system`, which may list several systems. Relative paths in it are resolved against `folder`.
     """
+    refusals = [loader.refuse for _, loader in SYSTEM_LOADERS.installed() if loader.refuse]
     for part in text.split(","):
         name = re.sub(r"^[\w.-]+=", "", part.strip())
         if name and name not in names():
-            kubernetes_files.refuse(folder / name)
+            for refuse in refusals:
+                refuse(folder / name)
 
 
 def _has_key(name: str, key: str) -> bool:
@@ -187,41 +218,36 @@ def no_such_system(name: str) -> UsageError:
     return UsageError(f"unknown system {name!r} ({known})" + ("" if is_word else f". {NO_IMAGES}"))
 
 
-def _builder_module(name: str) -> str | None:
-    """Returns the module that builds the plug-in for a lease's system file or a Compose file, or else None."""
-    if is_lease(name):
-        return _LEASE
-    return _COMPOSE if is_compose(name) else None
-
-
 @cache
 def load(name: str) -> type[System]:
     """Returns the plug-in class for a system's name, file or `MODULE:CLASS`.
 
     Raises UsageError if it does not exist, cannot be imported, or is not a valid plug-in.
     """
-    if builder := _builder_module(name):
-        loader: Callable[[Path], type[System]] = importlib.import_module(builder).load_class
-        return loader(Path(name))
     if file := file_of(name):
-        from onethrone.plugins.system_files.system import load_class  # RE2 is slow to import
-
-        return load_class(file)
-    if load_named := _plug_ins().get(name):
-        with conformance.user_code(f"importing {name!r}", load_named.__module__):
+        loader = loader_of(name)
+        if loader is None or loader.load is None:
+            remedy = "Install the plug-in for this type of file (see docs/plug-ins.md)."
+            raise UsageError("no installed plug-in can load this file", where=str(file), remedy=remedy)
+        return loader.load(file)
+    if name in _classes():
+        _, load_named = _classes()[name]
+        with conformance.user_code(f"importing {name!r}", getattr(load_named, "__module__", __name__)):
             named = load_named()
         conformance.check_class(name, named)
         return named
-    target = name if ":" in name else {LABELED: "onethrone.plugins.kubernetes.systems.labeled:Labeled"}.get(name)
-    if target is None and os.path.isfile(name + FILE):
+    if ":" not in name and os.path.isfile(name + FILE):
         raise UsageError(f"unknown system {name!r} (did you mean the file {name}{FILE}?)")
-    if target is None or target.partition(":")[2][:1].isdigit():  # an image tag, as in "redis:7"
+    if ":" not in name or name.partition(":")[2][:1].isdigit():  # an image tag, as in "redis:7"
         raise no_such_system(name)
-    module, _, attribute = target.partition(":")
+    return _import_class(name)
+
+
+def _import_class(name: str) -> type[System]:
+    module, _, attribute = name.partition(":")
     if not all(part.isidentifier() for part in module.split(".")):
         raise UsageError(f"{name!r} cannot be imported: a plug-in must be written as MODULE:CLASS")
-    if ":" in name:
-        allow_imports(module, Path.cwd())
+    allow_imports(module, Path.cwd())
     with conformance.user_code(f"importing {name!r}", module):
         try:
             imported = importlib.import_module(module)
@@ -285,7 +311,7 @@ def is_simulated(name: str) -> bool:
     The name may come from an untrusted run, so only installed systems are loaded.
     """
     try:
-        return name in _plug_ins() and create(name, None, Ensemble({})).profile().features.simulated
+        return name in _classes() and create(name, None, Ensemble({})).profile().features.simulated
     except UsageError:
         return False
 
@@ -304,7 +330,7 @@ def log_formats() -> tuple[LogFormat, ...]:
     from onethrone.plugins.system_files.log_format import built_in  # RE2 is slow to import
 
     formats: list[LogFormat] = []
-    for name in sorted(_plug_ins()):
+    for name in sorted(_classes()):
         with contextlib.suppress(UsageError):
             if issubclass(plug_in := load(name), SupportsImport):
                 formats.append(plug_in.log_format())
@@ -319,7 +345,7 @@ def log_format(name: str) -> LogFormat:
     if name.endswith(FILE) or in_catalog(name):
         from onethrone.plugins.system_files import log_format as toml_format
 
-        return toml_format.load(_catalog().get(name) or Path(name), run_as=name if in_catalog(name) else "")
+        return toml_format.load(file_of(name) or Path(name), run_as=name if in_catalog(name) else "")
     if ":" in name and issubclass(plug_in := load(name), SupportsImport):
         return plug_in.log_format()
     refuse_kubernetes(name)

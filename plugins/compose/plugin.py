@@ -2,9 +2,39 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from onethrone.declarations.systems import SystemLoader
 from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.harness.systems.interface import System
+
+
+SUFFIXES = (".yaml", ".yml")
+FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+"""The files that Compose looks for in a folder, in its order."""
+
+
+def _system_from(path: Path) -> type[System]:
+    from onethrone.plugins.compose.system import load_class
+
+    return load_class(path)
+
 
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
+    system_loaders=(
+        SystemLoader(
+            noun="Compose file",
+            load=_system_from,
+            suffixes=SUFFIXES,
+            key="compose",
+            rank=10,
+            names_in_folder=FILE_NAMES,
+            sets_hosts=True,
+        ),
+    ),
 )

@@ -2,9 +2,35 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from onethrone.declarations.systems import SystemLoader
 from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.harness.systems.interface import System
+
+
+def _system_from(path: Path) -> type[System]:
+    from onethrone.plugins.leases.systems.system import load_class
+
+    return load_class(path)
+
 
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
+    system_loaders=(
+        SystemLoader(
+            noun="lease file",
+            load=_system_from,
+            key="store",
+            sets_hosts=True,
+            why_unmixable=(
+                "a lease-based election cannot be mixed with another system or release",
+                "All candidates run the same program. To choose the lock service, set `store` in the system file.",
+            ),
+        ),
+    ),
 )

@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from typing import TYPE_CHECKING
+
 from onethrone.declarations.commands import Subcommand
+from onethrone.declarations.systems import SystemLoader
 from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.harness.systems.interface import System
 
 
 def _command() -> object:
@@ -12,9 +19,16 @@ def _command() -> object:
     return system
 
 
+def _system_from(path: Path) -> type[System]:
+    from onethrone.plugins.system_files.system import load_class
+
+    return load_class(path)
+
+
 PLUGIN = Plugin(
     name="system_files",
     summary="Tests a system that a TOML file describes.",
+    system_loaders=(SystemLoader(noun="system file", load=_system_from, suffixes=(".toml",), rank=100),),
     commands=(
         Subcommand("system", "Describe your own system in a TOML file, and check it.", "Test your system", _command),
     ),

@@ -24,6 +24,7 @@ from onethrone.harness.systems.services import WithMoreServices, host_of, servic
 from onethrone.harness.util import masking
 from onethrone.plugins.applications import application_on_host
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, VARIABLE, ApplicationPlan
+from onethrone.plugins.applications.spec_part import as_application
 from onethrone.plugins.system_files import commands_on_host
 from onethrone.plugins.system_files.placeholders import fill
 
@@ -49,7 +50,7 @@ def _client_service(ensemble: Ensemble) -> ServerSpec:
     """Returns the service for `CLIENT_HOST`, which is idle, because its SSH server forwards the requests."""
     directory = next((node.directory for node in ensemble.nodes.values()), "")
     spec = service(("sleep", "infinity"), directory, Startup(name=CLIENT_HOST))
-    return replace(spec, programs=(), is_application=True)
+    return as_application(replace(spec, programs=(), is_application=True))
 
 
 def _service(application: ApplicationPlan, variables: Callable[[], dict[str, str]], ensemble: Ensemble) -> ServerSpec:
@@ -59,14 +60,16 @@ def _service(application: ApplicationPlan, variables: Callable[[], dict[str, str
     spec = service(argv, directory, Startup(name=application.service, restart=application.restart))
     modules = [Path(str(module.__file__)) for module in (application_on_host, commands_on_host)]
     configuration = partial(_configuration, application, variables)
-    return replace(
-        spec,
-        command=replace(spec.command, takes_wrappers=True),
-        files={**{path.name: path.read_bytes for path in modules}, CONFIGURATION: configuration},
-        programs=[*_uploads(application).values(), *map(_package, application.pypi)],
-        user=USER,
-        shell_commands={"start": application.command},
-        is_application=True,
+    return as_application(
+        replace(
+            spec,
+            command=replace(spec.command, takes_wrappers=True),
+            files={**{path.name: path.read_bytes for path in modules}, CONFIGURATION: configuration},
+            programs=[*_uploads(application).values(), *map(_package, application.pypi)],
+            user=USER,
+            shell_commands={"start": application.command},
+            is_application=True,
+        )
     )
 
 

@@ -28,6 +28,7 @@ from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.schema import LeaseTerms
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import Vocabulary
+from onethrone.extension import Parts
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
@@ -50,6 +51,7 @@ from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 from onethrone.plugins.leases.systems import candidate, stores
 from onethrone.plugins.leases.systems.candidate import CandidateSpec
 from onethrone.plugins.leases.systems.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
+from onethrone.plugins.leases.systems.parts import LeaseProfile
 from onethrone.plugins.system_files import images, patterns, programs
 from onethrone.plugins.system_files.guarantees import NOT_ENABLED
 from onethrone.plugins.system_files.placeholders import fill, uses_names
@@ -148,6 +150,7 @@ class LeaseSystem:
         lookups = [file.lookups]
         if self.store.system:
             lookups.append(store.timing.lookups)
+        candidates = {host: self.store.uses(index) for index, host in enumerate(self._nodes)}
         return Profile(
             file.name,
             (*self._guarantees(terms, formula), *_store_deadlines(store, terms.failover_deadline_s, boot_s)),
@@ -167,7 +170,12 @@ class LeaseSystem:
             client_port=self.store.table.port or 0,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             lease=terms,
-            candidates={host: self.store.uses(index) for index, host in enumerate(self._nodes)},
+            election=THROUGH_LEASE,
+            plugins=("leases",),
+            parts=Parts(LeaseProfile(terms, candidates, self._traits(terms, store))),
+            host_roles=dict.fromkeys(candidates, "candidate"),
+            usual_hosts=self._store_count + CANDIDATES,
+            candidates=candidates,
             candidate_traits=self._traits(terms, store),
             roles=store.roles,
             replication=store.replication,
