@@ -18,14 +18,18 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from onethrone.extension import Declaration, Named, Offer
+from onethrone.extension import Declaration, Loader, Named, Offer
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
     from onethrone.declarations.commands import Subcommand
     from onethrone.declarations.platforms import PlatformLoaders
+    from onethrone.declarations.scenarios import ScenarioNames
     from onethrone.declarations.systems import InstalledFile, SystemLoader
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.systems.interface import System
+    from onethrone.nemesis.fault_types.interface import FaultType
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,6 +56,15 @@ class Plugin(Declaration):
     """Other ways to get hosts and running servers than to start the servers ourselves, over SSH."""
 
     # ---- Faults
+
+    fault_types: tuple[Named[FaultType], ...] = ()
+    """Fault types, which `--faults NAME` and schedules select (docs/writing-a-fault.md)."""
+
+    scenarios: tuple[ScenarioNames[object], ...] = ()
+    """Scenarios, target words, and changes to how a run's schedule is generated."""
+
+    host_code: tuple[Loader[ModuleType], ...] = ()
+    """Modules or packages that the injector loads on each host (`nemesis.injector.host_code`)."""
 
     # ---- Histories
 

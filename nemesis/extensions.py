@@ -1,0 +1,85 @@
+"""The extension points `fault_types` and `scenarios`, and the table in which their names are looked up."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import TYPE_CHECKING, TypeVar
+
+from onethrone.declarations.scenarios import ScenarioNames
+from onethrone.extension import ExtensionPoint, Named, PluginError
+
+if TYPE_CHECKING:
+    from onethrone.nemesis.fault_types.interface import FaultType
+
+T = TypeVar("T")
+
+PLUGIN_FAULT_TYPES: ExtensionPoint[Named[FaultType]] = ExtensionPoint("fault_types")
+SCENARIO_SETS: ExtensionPoint[ScenarioNames[object]] = ExtensionPoint("scenarios")
+
+
+def fault_type_owners() -> list[tuple[str, str]]:
+    """Returns (name, plug-in) for each fault type of an installed plug-in."""
+    return [(named.name, plugin) for plugin, named in PLUGIN_FAULT_TYPES.installed()]
+
+
+def scenario_owners() -> list[tuple[str, str]]:
+    """Returns (name, plug-in) for each scenario of an installed plug-in."""
+    return [(name, plugin) for plugin, names in SCENARIO_SETS.installed() for name in names.scenarios]
+
+
+def target_owners() -> list[tuple[str, str]]:
+    """Returns (word, plug-in) for each target word of an installed plug-in."""
+    return [(word, plugin) for plugin, names in SCENARIO_SETS.installed() for word in names.targets]
+
+
+def plugins_naming(fault_types: Collection[str] = (), scenarios: Collection[str] = ()) -> set[str]:
+    """Returns the plug-ins that these fault types and scenarios belong to. It loads none, and skips unknown names."""
+    plugins = {plugin for name, plugin in fault_type_owners() if name in fault_types}
+    return plugins | {plugin for name, plugin in scenario_owners() if name in scenarios}
+
+
+class NameTable(Mapping[str, T]):
+    """Everything of one kind, such as fault types, that the core and the installed plug-ins provide.
+
+    `name in table` loads nothing, and `table[name]` loads at most the plug-in that has the name. Iterating loads all
+    plug-ins, which suits lists and error messages. A run must iterate only over what its own plug-ins provide.
+
+    Args:
+        core: The core's own entries.
+        owners: Returns (name, plug-in) for each entry of an installed plug-in.
+        load: Returns the entries of the core and of the given plug-ins, in order.
+    """
+
+    def __init__(
+        self,
+        core: Mapping[str, T],
+        owners: Callable[[], list[tuple[str, str]]],
+        load: Callable[[Collection[str]], Mapping[str, T]],
+    ) -> None:
+        self._core, self._owners, self._load = core, owners, load
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._core or bool(self._plugins_with(name))
+
+    def __getitem__(self, name: str) -> T:
+        if name in self._core:
+            return self._core[name]
+        if plugins := self._plugins_with(name):
+            return self._load(plugins)[name]
+        raise KeyError(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._load({plugin for name, plugin in self._owners() if self._is_usable(name)}))
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def _plugins_with(self, name: object) -> list[str]:
+        return [plugin for own, plugin in self._owners() if own == name]
+
+    def _is_usable(self, name: str) -> bool:
+        try:
+            self._load(self._plugins_with(name))
+        except (PluginError, ImportError):  # only those who ask for it by name should hear that it is broken
+            return False
+        return True

@@ -1,0 +1,25 @@
+"""Declares a plug-in's scenarios and target words, so that the core can recognize their names without loading them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from onethrone.extension import Loader
+
+T_co = TypeVar("T_co", covariant=True)
+
+
+@dataclass(frozen=True)
+class ScenarioNames(Generic[T_co]):
+    """The names in one `nemesis.scenario.ScenarioSet`.
+
+    Attributes:
+        load: Imports and returns the set.
+        scenarios: The names of its scenarios. A plan that lists one of them uses the plug-in.
+        targets: The words that it adds to the targets of faults.
+    """
+
+    load: Loader[T_co]
+    scenarios: tuple[str, ...] = ()
+    targets: tuple[str, ...] = ()
