@@ -127,6 +127,13 @@ def renames_in(text: str, names: Mapping[str, str]) -> list[Rename]:
     return [Rename((old,), (names[old],), is_key=False) for old in _NAME.findall(text) if old in names]
 
 
+def drop_unused_tables(plan: dict[str, Any]) -> None:
+    """Removes the empty `[attach]` that releases up to 0.6 wrote into every plan, so that those need no plug-in."""
+    table = plan.get("attach")
+    if isinstance(table, dict) and table == dict.fromkeys(("unit", "container", "pid_file", "start", "log"), ""):
+        del plan["attach"]
+
+
 def old_name(name: str, names: Mapping[str, str]) -> str:
     """Returns what release 0.5 called something. A name that has not changed is returned as it is."""
     return next((old for old, new in names.items() if new == name), name)

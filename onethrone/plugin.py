@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from types import ModuleType
 
     from onethrone.declarations.commands import Subcommand
+    from onethrone.declarations.plan_keys import PlanKey
     from onethrone.declarations.platforms import PlatformLoaders
     from onethrone.declarations.scenarios import ScenarioNames
     from onethrone.declarations.systems import InstalledFile, SystemLoader
@@ -42,6 +43,9 @@ class Plugin(Declaration):
     """Subcommands of `onethrone`."""
 
     # ---- Plans
+
+    plan_keys: tuple[PlanKey, ...] = ()
+    """Top-level keys or tables of a plan."""
 
     # ---- Systems
 

@@ -169,7 +169,7 @@ def fewest_members(plan: Plan) -> int:
 def _encoding_problems(plan: Plan) -> Iterator[Problem]:
     """Yields a problem if the plan has text that is not valid UTF-8, which an option can contain but TOML cannot."""
     try:
-        msgspec.json.encode(plan, enc_hook=str)
+        msgspec.json.encode([plan, *plan.parts], enc_hook=str)
     except UnicodeEncodeError as error:
         yield Problem("", "", f"{error.object!r} is not valid UTF-8")
 

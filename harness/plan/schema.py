@@ -27,6 +27,7 @@ what cannot run.
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections import Counter
 from collections.abc import Mapping
@@ -35,7 +36,9 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.model.schema import KnownLimit
-from onethrone.harness.plan import toml_document
+from onethrone.extension import NO_PARTS, Parts, require
+from onethrone.harness import UsageError
+from onethrone.harness.plan import keys, toml_document
 from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
@@ -48,7 +51,7 @@ from onethrone.harness.plan.options import (
     TimePlan,
     WorkloadPlan,
 )
-from onethrone.harness.systems import mixed, registry, thresholds, timeouts
+from onethrone.harness.systems import mixed, notation, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
@@ -57,11 +60,13 @@ from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.targets import ClusterView
 from onethrone.plugins.applications import proxies
 from onethrone.plugins.applications.plan.hosts import with_applications
-from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan
-from onethrone.plugins.attach.plan import AttachPlan
-from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
+from onethrone.plugins.attach.plan import AttachPlan, attach_of
+from onethrone.plugins.images.plan import images_of
+from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan, kubernetes_of
 from onethrone.plugins.kubernetes.systems.in_pods import InPods
 from onethrone.plugins.kubernetes.systems.labeled import CompletedSettings, LabeledSettings
+from onethrone.plugins.pypi.plan import packages_of
 from onethrone.plugins.pypi.pypi import Resolution
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
@@ -91,16 +96,11 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The codes of the warnings that fail a run, or "all"."""
     accept: tuple[str, ...] | None = None
     """The codes of the warnings that are expected, or "all". They are listed, but do not change the verdict."""
-    images: tuple[str, ...] | None = None
-    """Pinned container images, as `NAME:TAG@sha256:HASH`. A run records them, so that a rerun uses the same images."""
-    packages: tuple[Resolution, ...] | None = None
-    """The releases that a run installed from PyPI, including dependencies. A run records them, so that a rerun that
-    requests the same packages gets the same releases."""
-    applications: tuple[ApplicationPlan, ...] | None = None
-    """The user's applications, which get requests throughout the run (`plugins.applications.plan.schema`)."""
+    plugins: tuple[str, ...] | None = None
+    """Plug-ins to use even though nothing else in the plan names them, such as one that only adds a guarantee."""
     hosts: HostsPlan = HostsPlan()
-    attach: AttachPlan = AttachPlan()
-    kubernetes: KubernetesPlan = KubernetesPlan()
+    parts: Parts = NO_PARTS
+    """The values of the keys that plug-ins add (`harness.plan.keys`)."""
     ensemble: EnsemblePlan = EnsemblePlan()
     time: TimePlan = TimePlan()
     nemesis: NemesisPlan = NemesisPlan()
@@ -120,15 +120,49 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return "the servers' settings come from your manifests or chart, and can only be changed there"
         return "[attach] cannot reconfigure running servers"
 
+    @property
+    def attach(self) -> AttachPlan:
+        """Use `attach_of`."""
+        return attach_of(self)
+
+    @property
+    def kubernetes(self) -> KubernetesPlan:
+        """Use `kubernetes_of`."""
+        return kubernetes_of(self)
+
+    @property
+    def applications(self) -> tuple[ApplicationPlan, ...] | None:
+        """Use `applications_of`."""
+        return applications_of(self) or None
+
+    @property
+    def images(self) -> tuple[str, ...] | None:
+        """Use `images_of`."""
+        return images_of(self) or None
+
+    @property
+    def packages(self) -> tuple[Resolution, ...] | None:
+        """Use `packages_of`."""
+        return packages_of(self) or None
+
     def replace(self, **changes: Any) -> Plan:
-        """Returns a copy of the plan with these fields changed."""
-        return msgspec.structs.replace(self, **changes)
+        """Returns a copy of the plan with these top-level keys changed. They may be keys of plug-ins."""
+        own = {key: value for key, value in changes.items() if key in self.__struct_fields__}
+        others = {key: value for key, value in changes.items() if key not in own}
+        own[keys.FIELD] = keys.with_values(own.get(keys.FIELD, self.parts), others)
+        return msgspec.structs.replace(self, **own)
+
+    def with_part(self, part: keys.PlanPart) -> Plan:
+        """Returns a copy of the plan with another value for a plug-in's key."""
+        return self.replace(parts=self.parts.including(part))
 
     def with_key(self, key: str, value: object) -> Plan:
         """Returns a copy of the plan with another value for a key such as "seed" or "nemesis.faults"."""
         table, _, name = key.rpartition(".")
-        changes = {table: msgspec.structs.replace(getattr(self, table), **{name: value})} if table else {name: value}
-        return self.replace(**changes)
+        if not table:
+            return self.replace(**{name: value})
+        old = getattr(self, table) if table in self.__struct_fields__ else keys.value_in(self.parts, table)
+        return self.replace(**{table: msgspec.structs.replace(old, **{name: value})})
 
     def limited(self, limits: Limits) -> Plan:
         """Returns the plan with these safety limits combined with its own. The result is never less strict."""
@@ -138,6 +172,22 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def to_toml(self) -> str:
         """Returns the plan as TOML text, including default values."""
         return toml_document.dumps(self)
+
+
+def named_plugins(plan: Plan) -> tuple[str, ...]:
+    """Returns the plug-ins that the plan's systems and keys name. Unlike `plugins_of`, this creates no system."""
+    systems = [plan.system, *map(notation.name_in, plan.hosts.systems.values())]
+    names = [name for system in systems for name in registry.plugins_of(system)]
+    names += [*keys.owners(keys.values_in(plan.parts)), *(plan.plugins or ())]
+    return tuple(plugin.name for plugin in require(names))
+
+
+def plugins_of(plan: Plan) -> tuple[str, ...]:
+    """Returns the plug-ins that a run of this plan uses. Raises PluginError if one of them is missing."""
+    names = [*named_plugins(plan)]
+    with contextlib.suppress(UsageError):  # reported as a problem of the system or its hosts
+        names += system_of(plan).profile().plugins
+    return tuple(plugin.name for plugin in require(names))
 
 
 def host_names(plan: Plan) -> tuple[str, ...]:

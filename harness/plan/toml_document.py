@@ -15,12 +15,14 @@ from typing import Any
 import msgspec
 import tomli_w
 
+from onethrone import _old_files
+from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.plan import keys as plan_keys
 from onethrone.harness.plan import left_out
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, Table
-from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
 from onethrone.plugins.system_files.schema import refuse_application_file
 
 SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
@@ -45,6 +47,7 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
         )
     refuse_application_file(document, path, "plan")
     _refuse_old_plan(document, path)
+    _old_files.drop_unused_tables(document)
     for table in (document, document.get("nemesis")):
         if isinstance(table, dict):
             for key in _DROPPED_KEYS:
@@ -124,11 +127,19 @@ def decode(
 
     With `as_data`, a system that is not installed is neither imported nor read: it keeps its name, and has no settings.
     """
-    hints = {key: hint for key, hint in toml.hints_of(kind).items() if key != SETTINGS}
+    hints = {key: hint for key, hint in toml.hints_of(kind).items() if key not in (SETTINGS, plan_keys.FIELD)}
+    added = plan_keys.names_in(kind)
+    # Only the types of the keys that are present are imported, unless an unknown key needs a suggestion.
+    is_known = document.keys() <= {*hints, *added}
+    for name in added:
+        if name in document or not is_known:
+            hints |= toml.hints_of(plan_keys.part_type(name))
     names_system = SETTINGS in kind.__struct_fields__
     others = {key: value for key, value in document.items() if key != SYSTEM or not names_system}
     misplaced: list[Problem] = []
     fields = toml.decode_fields(others, hints, misplaced, at, partial(decode, as_data=as_data))
+    if values := {name: fields.pop(name) for name in added if name in fields}:
+        fields[plan_keys.FIELD] = plan_keys.with_values(NO_PARTS, values)
     if names_system:
         fields |= _system_fields(document, fields, hints, problems, at, as_data)
         misplaced = [_point_to_settings(problem, fields, at) for problem in misplaced]
@@ -149,7 +160,8 @@ def _system_fields(
     Mistakes are appended to `problems`. `fields` has the table's other fields, which are already decoded.
     """
     system: dict[str, Any] = {}
-    default = registry.LABELED if fields.get("kubernetes", KubernetesPlan()).marks_leader else registry.DEFAULT
+    defaults = (part.default_system() for part in plan_keys.parts_in(fields.get(plan_keys.FIELD, NO_PARTS)))
+    default = next(filter(None, defaults), registry.DEFAULT)
     try:
         name, table, by_host = _parse_system(document.get(SYSTEM, default))
         if by_host and "systems" in hints:  # a campaign's target has this key itself, and a run has it in [hosts]
@@ -217,9 +229,12 @@ def _to_document(value: Any) -> Any:
         return {key: _to_document(item) for key, item in value.items()}
     if not isinstance(value, msgspec.Struct):
         return value
-    fields = msgspec.structs.asdict(value)
-    if isinstance(kubernetes := fields.get("kubernetes"), KubernetesPlan):
-        fields["kubernetes"] = msgspec.to_builtins(kubernetes) or None  # only the keys that are set
+    fields: dict[str, Any] = {}
+    for key, item in msgspec.structs.asdict(value).items():
+        fields |= plan_keys.values_in(item) if isinstance(item, Parts) else {key: item}
+    for key in fields.keys() & plan_keys.declared():
+        if isinstance(table := fields[key], msgspec.Struct) and table.__struct_config__.omit_defaults:
+            fields[key] = msgspec.to_builtins(table) or None  # only the keys that are set
     if SETTINGS in fields:
         name = fields[SYSTEM]
         settings = _to_document(fields.pop(SETTINGS) or registry.load(name).Settings())

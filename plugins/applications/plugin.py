@@ -2,9 +2,36 @@
 
 from __future__ import annotations
 
+from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.plugin import Plugin
+
+
+def _plan_part() -> type:
+    from onethrone.plugins.applications.plan.schema import ApplicationsPart
+
+    return ApplicationsPart
+
+
+_TRUST = KeyTrust(
+    data={
+        "applications.name": r"\w[\w.-]*",
+        "applications.restart": r"[\w:-]+",
+        "applications.rules_out": ANY_TEXT,
+        "applications.original.*": ANY_TEXT,  # an untrusted plan loses it
+    },
+    effects={
+        "applications.command": "this command runs on the application's host",
+        "applications.files.*": "this file or folder is sent from this machine to the application's host",
+        "applications.pypi": "pip may run the build scripts of this package and its dependencies on this machine",
+        **dict.fromkeys(
+            ("applications.write", "applications.list", "applications.read"),
+            "this request is sent to the cluster, along with the value of any environment variable that it names",
+        ),
+    },
+)
 
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
+    plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
+from onethrone.harness.plan.keys import HasParts, PlanPart
 from onethrone.harness.util.formats.toml import Problem
 
 
@@ -49,3 +50,14 @@ def attach_problems(attach: AttachPlan) -> list[Problem]:
             Problem("attach", "start", f"only works with pid_file; a {ways[0]} already has a start command")
         )
     return problems
+
+
+class AttachPart(PlanPart, frozen=True):
+    """The key `attach` of a plan."""
+
+    attach: AttachPlan = AttachPlan()
+
+
+def attach_of(plan: HasParts) -> AttachPlan:
+    """Returns a plan's `[attach]` table, which is not `enabled` if the plan has none."""
+    return (plan.parts.get(AttachPart) or AttachPart()).attach

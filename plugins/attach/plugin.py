@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from onethrone.declarations.plan_keys import KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.plugin import Plugin
 
@@ -17,8 +18,24 @@ def _traits() -> TraitsReader:
     return read_traits
 
 
+def _plan_part() -> type:
+    from onethrone.plugins.attach.plan import AttachPart
+
+    return AttachPart
+
+
+_TRUST = KeyTrust(
+    effects={
+        "attach.start": "this command runs as root on each host",
+        "attach.log": "this file is read as root on each host",
+        "attach.*": "faults are injected into this program on each host",
+    },
+    safe_in_dry_run=True,  # a dry run of an untrusted plan connects to no host
+)
+
 PLUGIN = Plugin(
     name="attach",
     summary="Tests servers that are already running.",
     platforms=(PlatformLoaders(_traits, object),),
+    plan_keys=(PlanKey("attach", _plan_part, in_campaign=None, trust=_TRUST),),
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.declarations.systems import SystemLoader, Unlisted
 from onethrone.plugin import Plugin
@@ -32,10 +33,41 @@ def _labeled() -> type[System]:
     return Labeled
 
 
+def _plan_part() -> type:
+    from onethrone.plugins.kubernetes.plan.schema import KubernetesPart
+
+    return KubernetesPart
+
+
+_TRUST = KeyTrust(
+    data={
+        "kubernetes.context": ANY_TEXT,  # it is used only if the user allows it by name
+        "kubernetes.coordinator_hosts": r"\w[\w.@-]*",
+        "kubernetes.spared_faults": ANY_TEXT,  # a run looks at the pods again
+    },
+    effects={
+        **dict.fromkeys(
+            ("kubernetes.manifests", "kubernetes.chart", "kubernetes.values"),
+            "this is installed on your cluster, with your permissions",
+        ),
+        "kubernetes.command": "this command runs on this machine, with access to your kubeconfig",
+        "kubernetes.image": "this image runs as a privileged pod on your cluster's nodes",
+        "kubernetes.pull_secret": "this Secret is read from your cluster, and used to log in to the image's registry",
+        "kubernetes.namespace": "faults are injected into the pods that already run in this namespace",
+        "kubernetes.members": "faults are injected into these pods",
+    },
+    consent=(
+        "kubernetes.allowed_cluster",
+        "kubernetes.allowed_context",  # it allows nothing any more, but the seals of release 0.6 cover it
+        "kubernetes.allow_writes",
+    ),
+)
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
     systems=(Unlisted("labeled", _labeled),),
     system_loaders=(SystemLoader(noun="Kubernetes manifest", refuse=_refuse_as_system),),
     platforms=(PlatformLoaders(_traits, object),),
+    plan_keys=(PlanKey("kubernetes", _plan_part, in_campaign="campaign", trust=_TRUST),),
 )

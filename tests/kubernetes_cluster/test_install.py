@@ -118,7 +118,7 @@ def chart(folder: Path, *objects: Object) -> str:
 
 def plan_with(context: str = "onethrone-test", members: str = "app=db", **keys: Any) -> Plan:
     table = consent.on_context(KubernetesPlan(members=members, **keys), context)
-    return Plan(seed=1, system="etcd", kubernetes=table)
+    return Plan(seed=1, system="etcd").replace(kubernetes=table)
 
 
 def refusal(plan: Plan) -> str:
@@ -342,5 +342,5 @@ def test_missing_permissions_are_listed_together(
 
 def test_a_chart_is_listed_without_contacting_a_cluster_that_is_not_allowed(tmp_path: Path) -> None:
     table = KubernetesPlan(context="unreachable", members="app=db", chart=chart(tmp_path, SECRET, role("reader")))
-    listing = "\n".join(install.describe(Plan(seed=1, system="etcd", kubernetes=table), ()))
+    listing = "\n".join(install.describe(Plan(seed=1, system="etcd").replace(kubernetes=table), ()))
     assert "Secret/db\n  ClusterRole/reader (cluster-wide)" in listing

@@ -609,7 +609,6 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         system=target.system,
         system_settings=target.system_settings,
         hosts=msgspec.structs.replace(hosts, systems=target.systems),
-        kubernetes=plan.kubernetes,
         ensemble=target.ensemble,
         time=msgspec.structs.replace(
             plan.time, limit_s=target.limit_s or plan.time.limit_s, speedup=target.speedup or 1.0
@@ -621,13 +620,12 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         ),
         workload=target.workload,
         guarantees=target.guarantees,
-        applications=target.applications,
         known_limits=target.known_limits,
         fail_on=plan.fail_on,
         accept=plan.accept,
         deadlines=target.deadlines,
         limits=target.limits,
-    )
+    ).replace(kubernetes=plan.kubernetes, applications=target.applications)
     with suppress(UsageError):  # `checks.problems` reports this error
         return with_host_names_in_never(run)
     return run

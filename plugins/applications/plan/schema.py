@@ -20,6 +20,7 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.checker.model.schema import ApplicationEntry
+from onethrone.harness.plan.keys import HasParts, PlanPart
 from onethrone.plugins.applications.runs.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
@@ -129,3 +130,15 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
         )
         fields: dict[str, Any] = msgspec.to_builtins(entry)
         return fields
+
+
+class ApplicationsPart(PlanPart, frozen=True):
+    """The key `applications` of a plan."""
+
+    applications: tuple[ApplicationPlan, ...] = ()
+    """The user's applications, which get requests throughout the run (`plugins.applications.plan.schema`)."""
+
+
+def applications_of(plan: HasParts) -> tuple[ApplicationPlan, ...]:
+    """Returns the applications of a plan, or of a campaign's target."""
+    return (plan.parts.get(ApplicationsPart) or ApplicationsPart()).applications

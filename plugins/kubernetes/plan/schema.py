@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.harness.plan.keys import HasParts, PlanPart
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, PodTraits
 
@@ -173,3 +174,17 @@ def _why_invalid(key: str, text: str) -> str | None:
     if key == "directory" and text and not os.path.isdir(text):
         return f"there is no folder {text}"
     return None
+
+
+class KubernetesPart(PlanPart, frozen=True):
+    """The key `kubernetes` of a plan."""
+
+    kubernetes: KubernetesPlan = KubernetesPlan()
+
+    def default_system(self) -> str | None:
+        return "labeled" if self.kubernetes.marks_leader else None
+
+
+def kubernetes_of(plan: HasParts) -> KubernetesPlan:
+    """Returns a plan's `[kubernetes]` table, which is not `enabled` if the plan has none."""
+    return (plan.parts.get(KubernetesPart) or KubernetesPart()).kubernetes

@@ -121,7 +121,7 @@ def test_a_setting_beyond_every_range_is_named(capsys: Capture, system: str, set
 
 
 def test_attached_servers_are_checked_by_their_own_settings() -> None:
-    plan = Plan(system="zookeeper", hosts=HostsPlan(names=("a", "b", "c")), attach=AttachPlan(unit="zookeeper"))
+    plan = Plan(system="zookeeper", hosts=HostsPlan(names=("a", "b", "c"))).replace(attach=AttachPlan(unit="zookeeper"))
     ensemble, settings = ensemble_of(plan), ReleaseSettings(sync_limit=900)
     configured = ConfiguredServers(settings, {}, {}, setting_names=SERVER_NAMES)
     system = AttachedSystem(registry.create("zookeeper", settings, ensemble), ensemble, {}, configured)

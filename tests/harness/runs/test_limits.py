@@ -84,9 +84,8 @@ def kill_two(lab: Lab, folder: Path, start: str) -> RunOutcome:
         name="toy",
         system=str(folder / "toy.toml"),
         hosts=HostsPlan(names=tuple(lab.hosts), ssh_config=str(lab.ssh_config)),
-        attach=AttachPlan(pid_file="/run/toy.pid", log="/run/toy.log", start=start),
         nemesis=NemesisPlan(schedule=str(folder / "kills.json"), max_down=1),
-    )
+    ).replace(attach=AttachPlan(pid_file="/run/toy.pid", log="/run/toy.log", start=start))
     return execute(plan, folder / "results", Progress(quiet=True))
 
 

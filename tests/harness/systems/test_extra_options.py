@@ -134,7 +134,7 @@ def test_each_host_runs_its_own_release_of_etcd() -> None:
 
 def test_servers_that_are_already_running_take_no_flags() -> None:
     hosts = HostsPlan(names=("n1", "n2", "n3"))
-    plan = Plan(system="etcd", hosts=hosts, attach=AttachPlan(unit="etcd.service"))
+    plan = Plan(system="etcd", hosts=hosts).replace(attach=AttachPlan(unit="etcd.service"))
     assert checks.problems(plan) == []
     (problem,) = checks.problems(msgspec.structs.replace(plan, system_settings=settings("etcd", "flags=--max-wals 3")))
     assert problem.key == "flags"

@@ -20,7 +20,7 @@ from onethrone.plugins.attach.plan import AttachPlan
 
 def plan_for(system: str, **keys: Any) -> Plan:
     application = ApplicationPlan(command="node client.js", **keys)
-    return Plan(system=system, hosts=HostsPlan(make="lab:3"), applications=(application,))
+    return Plan(system=system, hosts=HostsPlan(make="lab:3")).replace(applications=(application,))
 
 
 def environment(plan: Plan) -> dict[str, str]:

@@ -33,8 +33,7 @@ def test_a_proxy_is_neither_a_part_of_the_application_nor_in_front_of_it(tmp_pat
         plan = Plan(
             system=boot_compose_once(str(tmp_path / "compose.yaml"), {}, resources, dry_run=True),
             hosts=HostsPlan(make="lab:3"),
-            applications=(application,),
-        )
+        ).replace(applications=(application,))
         run = msgspec.convert(run_op_value(plan, system_of(plan), ensemble_of(plan)), RunOp)
     assert run.proxies == ["pool"]
     assert sorted(run.application_services) == ["api", "orders"]

@@ -25,7 +25,9 @@ MEMBERS = ("db-0", "db-1", "db-2")
 def test_the_listed_hosts_replace_the_systems_own_services(
     system: str, listed: tuple[str, ...], services: tuple[str, ...], deciding: tuple[str, ...]
 ) -> None:
-    plan = Plan(system=system, hosts=HostsPlan(names=MEMBERS), kubernetes=KubernetesPlan(coordinator_hosts=listed))
+    plan = Plan(system=system, hosts=HostsPlan(names=MEMBERS)).replace(
+        kubernetes=KubernetesPlan(coordinator_hosts=listed)
+    )
     roles = roles_of(plan, system_of(plan))
     assert (roles.services, roles.coordinators) == (services, deciding)
 

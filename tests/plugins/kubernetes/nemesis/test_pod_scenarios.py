@@ -136,7 +136,7 @@ def test_a_default_run_ends_only_what_will_come_back(member: dict[str, Any], spa
     table, members = KubernetesPlan(namespace="mine"), [pod(), member]
     assert reason in " ".join(traits.notes(table, members, members))
     table = KubernetesPlan(namespace="mine", spared_faults=traits.traits_of(table, members, members).spared)
-    plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers), kubernetes=table)
+    plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers)).replace(kubernetes=table)
     schedule, _ = run_schedule.generate(plan.with_key("time.limit_s", 600), system_of(plan), set(BACKENDS))
     assert {"kill", "stop", DELETE_POD} - {fault.type for fault in schedule.faults} == {"stop", *spared}
     assert not traits.traits_of(KubernetesPlan(), members, members).spared, "a fresh namespace is ours to break"
@@ -178,7 +178,7 @@ def test_external_coordinators_rule_out_degraded_links(coordinator: str, is_exte
 def test_pods_without_a_claim_are_deleted_only_in_a_fresh_namespace_or_on_request(
     kubernetes: KubernetesPlan, faults: tuple[str, ...], deletes: bool
 ) -> None:
-    plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers), kubernetes=kubernetes)
+    plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers)).replace(kubernetes=kubernetes)
     plan = plan.with_key("nemesis.faults", faults)
     schedule, _ = run_schedule.generate(plan, system_of(plan), set(BACKENDS))
     assert any(fault.type == DELETE_POD for fault in schedule.faults) == deletes
