@@ -34,6 +34,17 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Reporting:
+    """How a plug-in's feature is shown to people. Most plug-ins only need `page`.
+
+    Each part has its own loader, so that the live view, for example, does not import the code of the page.
+    """
+
+    file: str = ""
+    """A run whose folder has a file with this name gets `page`, even if its history does not name the plug-in."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Plugin(Declaration):
     """The declaration of a plug-in. Each field here is one extension point, and all of them are optional."""
 
@@ -75,6 +86,9 @@ class Plugin(Declaration):
     # ---- Verdicts
 
     # ---- Reports
+
+    report: tuple[Reporting, ...] = ()
+    """Sections of the report, layers of its timeline, and events for "What happened"."""
 
     # ---- Other plug-ins
 
