@@ -2,7 +2,7 @@
 
 A *worker* runs one job at a time. Each *ensemble* (a group of hosts in `[hosts] ensembles`) is one worker. An ensemble
 that is created on this machine has many workers, and as many of them are active as the machine can handle
-(`harness.runs.series.pool`). With a Dask cluster, each run on one of its machines gets a temporary worker too. One more
+(`harness.runs.series.pool`). Each run on another machine (`jobs.remote`) gets a temporary worker too. One more
 worker replays and shrinks failures of the built-in server in the simulator.
 
 A run uses one lab. A shrink begins with one, and gets each lab that becomes free until it has half of them.
@@ -17,13 +17,13 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from onethrone.harness.campaign.analysis.totals import PendingJob
+from onethrone.harness.campaign.jobs.remote import RemoteJob, RemoteMachine
 from onethrone.harness.campaign.journal import SIMULATOR
 from onethrone.harness.campaign.planning.plan import CampaignPlan, local_ensembles
 from onethrone.harness.campaign.planning.rotation import targets_on
 from onethrone.harness.campaign.planning.time_limits import RunLength
 from onethrone.harness.runs.series.child import ChildProcess
 from onethrone.harness.runs.series.pool import LabPool
-from onethrone.plugins.dask.machines import Machine, RemoteJob
 
 
 @dataclass
@@ -51,7 +51,7 @@ class Worker:
     shared: EnsembleState = field(default_factory=EnsembleState)
     pool: LabPool | None = None
     """The pool that limits parallel labs, if the worker's hosts are created on this machine."""
-    machine: Machine | None = None
+    machine: RemoteMachine | None = None
     """The remote machine that runs the worker's only job, or None for a local worker."""
     child: ChildProcess | RemoteJob | None = None
     pending: PendingJob | None = None

@@ -74,6 +74,7 @@ from onethrone.nemesis.generator import MIN_DURATION_S
 from onethrone.plugins.applications.plan import files as application_files
 from onethrone.plugins.applications.plan import options as application_options
 from onethrone.plugins.dask import mirror
+from onethrone.plugins.dask.machines import Machines
 from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
 from onethrone.plugins.leases import candidate_options
 
@@ -634,8 +635,8 @@ def _run_session(
     run_folder = folders.reopen(folder)
     clock = time_limits.SessionClock(length_s, options.started_at)
     trusted = trust.Trust("trust" in options.run_options)
-    scheduler = options.scheduler or ""
-    session = Controller(folder, plan, clock, log, trusted, scheduler, is_new=not resumed, failed_boots=failed_boots)
+    machines = Machines(options.scheduler, folder, plan) if options.scheduler else None
+    session = Controller(folder, plan, clock, log, trusted, machines, is_new=not resumed, failed_boots=failed_boots)
     progress.announce(f"live report: {folders.resolve(folder) / 'report.html'}")
     if resumed and length_s:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, log)

@@ -40,7 +40,6 @@ _SECTIONS: dict[HelpSection, dict[str, str]] = {
     "Look at results": {
         "check": "Check a saved run again.",
         "report": "Write a run's report, or export the run to another tool.",
-        "compare": "Compare two campaigns: failures, coverage, election times.",
     },
     "Reproduce a failure": {
         "shrink": "Reduce a failed run to the fewest faults that still fail.",

@@ -30,6 +30,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Executor, Future, wait
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass, field
+from statistics import NormalDist
 from typing import Any, NamedTuple
 
 from onethrone.checker import catalog
@@ -494,7 +495,9 @@ def wilson(hits: int, total: int) -> tuple[float, float]:
     """Returns Wilson's 95 % confidence interval for `hits` out of `total`. It always stays between 0 and 1."""
     if not total:
         return 0.0, 1.0
-    from scipy.stats import binomtest  # lazily: the import takes about a second
-
-    interval = binomtest(hits, total).proportion_ci(method="wilson")
-    return float(interval.low), float(interval.high)
+    z, share = NormalDist().inv_cdf(0.975), hits / total
+    scale = 2 * (total + z**2)
+    center = (2 * total * share + z**2) / scale
+    radius = z / scale * math.sqrt(4 * total * share * (1 - share) + z**2)
+    # At the two ends, rounding would miss the exact limit.
+    return 0.0 if hits == 0 else center - radius, 1.0 if hits == total else center + radius

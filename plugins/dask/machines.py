@@ -28,6 +28,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
 from onethrone.harness.campaign.jobs.launcher import backoff_s
+from onethrone.harness.campaign.jobs.remote import JobLost, RemoteJob, RemoteMachine, RemoteMachines
 from onethrone.harness.campaign.journal import SPEC
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.plan import file as plan_file
@@ -60,10 +61,6 @@ KIT_BYTES_AT_ONCE = 256 << 20
 """Maximum total size of the kits that are being sent to workers at the same time."""
 CLOSE_S = 10.0
 _OUTCOME = outcomes.FILE.encode()
-
-
-class JobLost(Exception):
-    """Raised when a remote job has no result, and must run again. The message says why."""
 
 
 class _Unusable(Exception):
@@ -141,10 +138,8 @@ class _Link:
         wait([self.submit(self._disconnect())], CLOSE_S)
 
 
-class RemoteJob:
+class DaskJob(RemoteJob):
     """A job on another machine, with the interface of a `ChildProcess`. It has ended once its folder has arrived."""
-
-    pid = 0
 
     def __init__(self, machine: Machine, folder: Path, run: Plan) -> None:
         self.why = ""
@@ -198,7 +193,7 @@ class RemoteJob:
             self._machine.kill(self._folder.name)
 
 
-class Machine:
+class Machine(RemoteMachine):
     """One Dask worker. It starts runs through the same `run` method as a `JobLauncher`.
 
     Attributes:
@@ -211,16 +206,16 @@ class Machine:
         self.has_room = False
         self._link, self._on_change = link, on_change
         self._session = ""
-        self._jobs: dict[str, RemoteJob] = {}
+        self._jobs: dict[str, DaskJob] = {}
         self._request = RemoteRequest()
         self._call: Future[RemoteReply] | None = None
         self._call_at = 0.0
         self._failures_in_a_row = 0
         self._problem: str | None = None
 
-    def run(self, folder: Path, run: Plan, length_s: float, end_by: float) -> RemoteJob:
+    def run(self, folder: Path, run: Plan, length_s: float, end_by: float) -> DaskJob:
         """Queues a run for the next call to the runner, and returns its job. Without a runner, the job is lost."""
-        job = RemoteJob(self, folder, run)
+        job = DaskJob(self, folder, run)
         if not self._session:
             job.finished = Finished(folder.name, lost=self._problem or "the worker is gone")
             return job
@@ -303,21 +298,13 @@ class Machine:
         return dismissed
 
 
-class Machines:
+class Machines(RemoteMachines):
     """The workers of a Dask cluster, as they come and go."""
 
-    def __init__(
-        self, scheduler: str, campaign: Path, plan: CampaignPlan, on_change: Callable[[str, str], None]
-    ) -> None:
-        """Prepares to use the cluster at `scheduler`, if one is given. Raises UsageError if the user's files cannot be
-        sent.
-
-        Args:
-            on_change: Called with the name of a worker or the scheduler, and why it takes no runs, or "" when it is
-                ready.
-        """
-        self._scheduler, self._on_change = scheduler, on_change
-        self._link = _Link(scheduler, campaign, plan) if scheduler else None
+    def __init__(self, scheduler: str, campaign: Path, plan: CampaignPlan) -> None:
+        """Prepares to use the cluster at `scheduler`. Raises UsageError if the user's files cannot be sent."""
+        self._scheduler = scheduler
+        self._link = _Link(scheduler, campaign, plan)
         self._machines: dict[str, Machine] = {}
         self._listing: Future[list[str]] | None = None
         self._list_at = 0.0
@@ -326,39 +313,36 @@ class Machines:
     def __iter__(self) -> Iterator[Machine]:
         return iter(self._machines.values())
 
-    def poll(self) -> None:
+    def poll(self, on_change: Callable[[str, str], None]) -> None:
         """Refreshes the list of workers every `LIST_S`, and polls each worker. Never blocks."""
-        if self._link is None:
-            return
         if self._listing is None and time.monotonic() >= self._list_at:
             self._listing = self._link.submit(self._link.workers())
         elif self._listing is not None and self._listing.done():
-            self._on_listing(self._link, self._listing)
+            self._on_listing(self._listing, on_change)
             self._listing, self._list_at = None, time.monotonic() + LIST_S
         for machine in self:
             machine.poll()
 
-    def _on_listing(self, link: _Link, listing: Future[list[str]]) -> None:
+    def _on_listing(self, listing: Future[list[str]], on_change: Callable[[str, str], None]) -> None:
         """Adds the workers that joined the cluster, and drops those that left. Drops all if the scheduler is
         unreachable.
         """
         error = listing.exception()
         if bool(error) != self._is_unreachable:
             self._is_unreachable = bool(error)
-            self._on_change(f"the Dask cluster at {self._scheduler}", _describe_error(error) if error else "")
+            on_change(f"the Dask cluster at {self._scheduler}", _describe_error(error) if error else "")
         names = set() if error else set(listing.result())
         for name in self._machines.keys() - names:
             self._machines.pop(name).lose("the scheduler is unreachable" if error else "the worker left the cluster")
         for name in sorted(names - self._machines.keys()):
-            self._machines[name] = Machine(link, name, functools.partial(self._on_change, name))
+            self._machines[name] = Machine(self._link, name, functools.partial(on_change, name))
 
     def close(self) -> None:
         """Stops every runner, and disconnects. Waits for at most twice `CLOSE_S`."""
         if self._listing is not None:
             self._listing.cancel()
         wait([machine.give_up("the campaign has ended") for machine in self], CLOSE_S)
-        if self._link is not None:
-            self._link.close()
+        self._link.close()
 
 
 def _one_line(text: str) -> str:

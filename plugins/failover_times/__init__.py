@@ -4,17 +4,12 @@ A *round* is one fault on the leader, followed by the time until all servers fol
 make up an ordinary run, whose clients write at a high rate. The systems take turns, so that a temporarily busy machine
 slows all of them alike.
 
-Given a time budget, a measurement also searches for each system's *tolerance*: the size of a fault (such as the length
-of a pause) at which the leader starts to change.
-
     schedules          builds the plan and the schedule of each run
     rounds             reads what happened in each round from a run's history
-    tolerance          finds the tolerance from rounds with different fault sizes, and picks the sizes to try next
     metrics            combines the rounds of all runs into `Failover`, which is saved as `failover.json`
     baseline           finds what got worse since an earlier `failover.json`, using a rank test
     measurement        executes the runs that are still missing
     report             formats `Failover` for the terminal and as an HTML page
-    tolerance_report   formats the tolerances for `report`
 
 The rules:
 

@@ -169,8 +169,7 @@ def _rank_test_with_ties(new: list[float], old: list[float]) -> float:
 def _asymptotic_rank_test(new: Counter[float], both: Counter[float]) -> float:
     """Returns the rank test's p-value by normal approximation. `both` counts the values of both samples.
 
-    This equals `mannwhitneyu(method="asymptotic")`, but takes counts, since a campaign's histogram has millions of
-    values.
+    This equals `mannwhitneyu(method="asymptotic")`, but takes a count for each value.
     """
     from scipy import stats
 

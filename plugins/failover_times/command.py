@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, cast
 import click
 import msgspec
 
+from onethrone.extension import require_extra
 from onethrone.harness import Option, UsageError
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
@@ -19,7 +20,6 @@ from onethrone.harness.cli.options import (
     RESULTS,
     SAFETY,
     VERBOSE,
-    Duration,
     WholeNumber,
     flags,
     jobs_option,
@@ -51,10 +51,6 @@ NAME = "failover"
 
 ROUNDS, ROUNDS_MAX = 20, 10_000
 """The default of --rounds, and its maximum."""
-TOLERANCE_ROUNDS = 5
-"""The default of --rounds with --tolerance."""
-BUDGET_MIN_S = 120.0
-"""With less, timing the failover would leave no time for a search."""
 
 FAULTS, LEASE_FAULTS = "kill,pause,isolate,one-way", "kill,stop,pause,isolate,refuse"
 HOSTS = 3
@@ -65,7 +61,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh", *POLICY)
 
 @click.command(
     cls=GroupedCommand,
-    headings={"Measurement": ["--faults", "--rounds", "--tolerance", "--baseline", "--jobs", "--resume"]},
+    headings={"Measurement": ["--faults", "--rounds", "--baseline", "--jobs", "--resume"]},
 )
 @click.argument("folder", metavar="[FOLDER]", required=False, type=click.Path(path_type=Path))
 @flags(
@@ -77,21 +73,12 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh", *POLICY)
     "--faults",
     metavar="A,B",
     help=f"The fault types or partition shapes to inject on the leader. Default: {FAULTS}. For lease tests: "
-    f"{LEASE_FAULTS}. With --tolerance: kill, plus every fault whose severity can be varied. "
-    "replace-member measures both replace-follower and replace-leader.",
+    f"{LEASE_FAULTS}. replace-member measures both replace-follower and replace-leader.",
 )
 @click.option(
     "--rounds",
     type=WholeNumber(1, ROUNDS_MAX),
-    help=f"Repeat each fault this many times. Default: {ROUNDS}, or {TOLERANCE_ROUNDS} with --tolerance.",
-)
-@click.option(
-    "--tolerance",
-    "budget_s",
-    metavar="10m",
-    type=Duration(least_s=BUDGET_MIN_S),
-    help="Also find out how much each system tolerates before its leader changes or writes stop: pauses, latency, "
-    "packet loss, slow disk syncs and a slow lock service. Spend at most this long per system.",
+    help=f"Repeat each fault this many times. Default: {ROUNDS}.",
 )
 @jobs_option("Measure up to N systems in parallel. This can inflate the measured times. Default: 1.")
 @flags(
@@ -121,7 +108,6 @@ def failover(
     folder: Path | None,
     faults: str | None,
     rounds: int | None,
-    budget_s: float | None,
     jobs: int | None,
     baseline: Path | None,
     resume: bool,
@@ -135,8 +121,8 @@ def failover(
     Examples:
       # Compare two systems, each on three local test hosts
       onethrone failover --system zookeeper,etcd
-      # Compare two election timeouts, and how much disruption each tolerates
-      onethrone failover --system etcd,etcd/election_ms=500 --tolerance 10m
+      # Compare two election timeouts
+      onethrone failover --system etcd,etcd/election_ms=500
       # Check for a regression since the last measurement
       onethrone failover --system etcd --baseline results/failover/latest
       # Measure your own program, which holds a lock in etcd
@@ -155,12 +141,12 @@ def failover(
     given = ",".join(dict.fromkeys(map(str, system_option.ensembles(given)))) if given else ""
     if folder is not None and not resume:
         raise UsageError(f"{folder}: a folder can only be passed together with --resume")
-    _refuse_unknown_faults(faults or "", budget_s)
+    _refuse_unknown_faults(faults or "")
     options = with_system(options | {"system": given} if given else options, boots=not resume)
     if resume:
-        path, plan = _resumed(folder, results, options, faults, rounds, budget_s)
+        path, plan = _resumed(folder, results, options, faults, rounds)
     else:
-        plan = _from_options(options, given, faults, rounds, budget_s)
+        plan = _from_options(options, given, faults, rounds)
     plan = _with_each_run(plan, lambda run: overridden(run, options))
     check(plan, before)
     if rounds is None and not resume:
@@ -183,13 +169,11 @@ def failover(
     return exit_codes.for_verdict(result.valid)
 
 
-def _refuse_unknown_faults(faults: str, budget_s: float | None) -> None:
+def _refuse_unknown_faults(faults: str) -> None:
     """Raises UsageError for an unknown name in --faults. This runs early, before a Compose file's slow first boot."""
     from onethrone.plugins.failover_times.schedules import check_names, fault_names
-    from onethrone.plugins.failover_times.tolerance import SIZED
 
-    names = fault_names(faults.split(",")) if faults else ()
-    check_names([name for name in names if not (budget_s and name in SIZED)])
+    check_names(fault_names(faults.split(",")) if faults else ())
 
 
 def _baseline(path: Path) -> Baseline:
@@ -197,12 +181,13 @@ def _baseline(path: Path) -> Baseline:
     from onethrone.plugins.failover_times import metrics
     from onethrone.plugins.failover_times.baseline import Baseline
 
+    require_extra("statistics", "scipy", "--baseline")  # now, and not after the first run
     file = folders.resolve(path)  # `latest` leads to this measurement as soon as it begins
     return Baseline(metrics.load(file, "--baseline"), str(file))
 
 
 def _resumed(
-    folder: Path | None, results: Path, options: Options, faults: str | None, rounds: int | None, budget_s: float | None
+    folder: Path | None, results: Path, options: Options, faults: str | None, rounds: int | None
 ) -> tuple[Path, FailoverPlan]:
     """Returns the folder and the plan of the measurement to resume. Raises UsageError."""
     from onethrone.plugins.failover_times.measurement import load_failover_plan
@@ -213,23 +198,15 @@ def _resumed(
     if conflicts:
         raise UsageError(f"{Option(conflicts[0])} cannot be changed with --resume; remove the option")
     path = _latest(folder, results)
-    plan = load_failover_plan(path, rounds, trust_of(options))
-    if budget_s and not plan.sized_faults:
-        raise UsageError(
-            "this measurement was started without --tolerance", remedy="Remove the option, or start a new measurement."
-        )
-    return path, plan._replace(budget_s=budget_s or plan.budget_s)
+    return path, load_failover_plan(path, rounds, trust_of(options))
 
 
-def _from_options(
-    options: Options, given: str, faults: str | None, rounds: int | None, budget_s: float | None
-) -> FailoverPlan:
+def _from_options(options: Options, given: str, faults: str | None, rounds: int | None) -> FailoverPlan:
     """Builds the plan of a new measurement. `given` is --system as the user wrote it. Raises UsageError."""
     spec = provisioners.parse(str(options.get("hosts", f"lab:{HOSTS}")), cast(Path, options.get("ssh_config")))
     base, system = Plan(hosts=with_host_spec(HostsPlan(), spec)), str(options.get("system", registry.DEFAULT))
-    plan = _new_plan(system, (faults or "").split(","), rounds or (TOLERANCE_ROUNDS if budget_s else ROUNDS), base)
-    plan = _with_defaults(plan, "hosts" not in options, faults is None, given)
-    return _with_search(plan, budget_s, faults is None) if budget_s else plan
+    plan = _new_plan(system, (faults or "").split(","), rounds or ROUNDS, base)
+    return _with_defaults(plan, "hosts" not in options, faults is None, given)
 
 
 def _print(result: Failover, folder: Path, as_json: bool) -> None:
@@ -284,24 +261,6 @@ def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool
     are_leases = all(registry.is_lease(run.system) for _, run in plan.systems)
     faults = tuple((LEASE_FAULTS if are_leases else FAULTS).split(",")) if default_faults else plan.faults
     return plan._replace(systems=tuple(systems), faults=faults)
-
-
-def _with_search(plan: FailoverPlan, budget_s: float, default_faults: bool) -> FailoverPlan:
-    """Returns the plan for --tolerance: faults with a variable severity are searched, and the others are timed.
-
-    At least one fault is always timed, because a timeout trades tolerance against failover time. Raises UsageError.
-    """
-    from onethrone.plugins.failover_times.tolerance import SIZED
-
-    has_lease = any(registry.is_lease(measured.plan.system) for measured in plan.systems)
-    usual = tuple(name for name, fault in SIZED.items() if has_lease or not fault.needs_lease)
-    names = usual if default_faults else plan.faults
-    timed = tuple(name for name in names if name not in SIZED)
-    if timed == names:
-        remedy = f"Add one of these: {', '.join(SIZED)}."
-        raise UsageError("--tolerance needs a fault whose severity can be varied", where="--faults", remedy=remedy)
-    sized = tuple(name for name in names if name in SIZED)
-    return plan._replace(faults=timed or ("kill",), sized_faults=sized, budget_s=budget_s)
 
 
 def _with_copies(plan: FailoverPlan, folder: folders.RunFolder) -> FailoverPlan:

@@ -6,7 +6,7 @@
 
 All results are read back from the histories in `runs`. So it does not matter when or how a measurement stopped: on
 resuming, it counts the existing rounds and adds the rest. Only what no history records is taken from `failover.json`:
-the time spent, why a fault cannot be injected, and how many runs executed in parallel.
+the time spent and how many runs executed in parallel.
 
 Runs that share the machine slow each other down. So only runs of different systems execute in parallel, only if the
 series allows it, and the results mention it.
@@ -30,18 +30,15 @@ from onethrone.harness.plan.file import load as load_plan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.results import version
-from onethrone.harness.results.folder import RunFolder, check_name
-from onethrone.harness.runs.scheduling.run_schedule import UnsupportedFaults
+from onethrone.harness.results.folder import check_name
 from onethrone.harness.runs.series.record import RunRecord
 from onethrone.harness.runs.series.runner import Ended, Series, SeriesRequest
 from onethrone.harness.util.terminal.progress import Progress, time_left
-from onethrone.nemesis.schedule import Schedule, ScheduleError
-from onethrone.nemesis.schedule import load as load_schedule
-from onethrone.plugins.failover_times import metrics, report, schedules, tolerance_report
+from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.failover_times import metrics, report, schedules
 from onethrone.plugins.failover_times.baseline import Baseline
 from onethrone.plugins.failover_times.metrics import Failover, FailoverRow, RunWithViolation
 from onethrone.plugins.failover_times.rounds import Round, RunRounds, read_rounds
-from onethrone.plugins.failover_times.tolerance import SIZED, Tolerance
 
 FRUITLESS_MAX = 3
 """The measurement gives up after this many consecutive turns in which no system gained a round."""
@@ -62,9 +59,6 @@ class FailoverPlan(NamedTuple):
     rounds: int
     """The number of rounds for each system with each fault."""
     started: str
-    sized_faults: tuple[str, ...] = ()
-    """The faults whose tolerance is to be found, within `budget_s` for each system."""
-    budget_s: float = 0.0
     resumed: Failover | None = None
     """The saved results, if an earlier measurement is being resumed."""
 
@@ -79,9 +73,8 @@ def load_failover_plan(folder: Path, rounds: int | None, trusted: trust.Trust = 
     trust.admit_all(paths, trusted, folder)
     plans = [load_plan(path, trusted, resumed=folder) for path in paths]
     systems = tuple(map(MeasuredSystem, failover.systems, plans))
-    sized = tuple(dict.fromkeys(tolerance.fault for tolerance in failover.tolerances))
     rounds = rounds or failover.rounds_per_fault
-    return FailoverPlan(systems, tuple(failover.faults), rounds, failover.started, sized, failover.budget_s, failover)
+    return FailoverPlan(systems, tuple(failover.faults), rounds, failover.started, failover)
 
 
 def check(plan: FailoverPlan, baseline: Baseline | None) -> None:
@@ -117,8 +110,6 @@ class Measurement:
         self._running_since: dict[str, float] = {}
         """For each system with a run in progress, when that run started."""
         self._side_by_side = plan.resumed.side_by_side if plan.resumed else 1
-        earlier = plan.resumed.tolerances if plan.resumed else []
-        self._impossible = {(tolerance.system, tolerance.fault): tolerance.impossible for tolerance in earlier}
         try:
             for name in ("plans", "runs"):
                 (folder / name).mkdir(exist_ok=True)
@@ -142,8 +133,7 @@ class Measurement:
         while failover.remaining:
             self._take_turns(failover)
             before, failover = failover, self.result()
-            has_progressed = failover.remaining != before.remaining or failover.tolerances != before.tolerances
-            fruitless = 0 if has_progressed else fruitless + 1
+            fruitless = 0 if failover.remaining != before.remaining else fruitless + 1
             if fruitless == FRUITLESS_MAX and failover.violated:
                 break  # a violation is a result too, and may be why there are no usable rounds
             if fruitless == FRUITLESS_MAX:
@@ -166,17 +156,11 @@ class Measurement:
             self._write()
 
     def _requests(self, failover: Failover) -> Iterator[SeriesRequest]:
-        """Yields the next run of each unfinished system, and starts that system's timer as it does.
-
-        A system gets its timed rounds first, and then the probes of its tolerance search.
-        """
+        """Yields the next run of each unfinished system, and starts that system's timer as it does."""
         for measured in self._plan.systems:
-            if missing := failover.missing(measured.system):
-                plan, schedule = self._timing_run(measured, missing)
-            elif probes := failover.next_probes(measured.system):
-                plan, schedule = self._probing_run(measured, probes, failover.probing_s(measured.system))
-            else:
+            if not (missing := failover.missing(measured.system)):
                 continue
+            plan, schedule = self._timing_run(measured, missing)
             self._running_since[measured.system] = time.monotonic()
             self._side_by_side = max(self._side_by_side, len(self._running_since))
             is_watched = self._progress.verbose or self._progress.terminal is not None
@@ -189,32 +173,13 @@ class Measurement:
         self._progress.announce(f"{measured.system}: {plural(sum(missing.values()), 'round')} to go ({left} overall)")
         return plan, schedule
 
-    def _probing_run(
-        self, measured: MeasuredSystem, probes: list[tuple[str, float]], limit_s: float
-    ) -> tuple[Plan, Schedule]:
-        """Announces and returns the plan and schedule of a run that tries these (fault, size) pairs.
-
-        The schedule takes at most `limit_s` seconds.
-        """
-        sizes = ", ".join(tolerance_report.phrase(fault, size) for fault, size in dict.fromkeys(probes))
-        self._progress.announce(f"{measured.system}: measuring fault tolerance ({self._time_left(0.0)} overall)")
-        self._progress.log(f"{measured.system}: trying {sizes}")
-        return schedules.probing_run_of(measured.plan, probes, len(self._records(measured)) + 1, limit_s)
-
     def _on_run_ended(self, ended: Ended) -> None:
-        """Adds the run's time to its system, notes its failure or unsupported faults, and saves."""
+        """Adds the run's time to its system, notes its failure, and saves."""
         name = ended.request.plan.name
         system = next(measured.system for measured in self._plan.systems if measured.plan.name == name)
         self._add_time(system)
-        try:
-            if (record := ended.result()).failure:
-                self._progress.announce(f"Onethrone could not finish a run of {system}: {record.error}")
-        except UnsupportedFaults as error:
-            if not set(error.reasons) & set(self._plan.sized_faults):  # only the tolerance search may skip a fault
-                raise
-            for fault, why in error.reasons.items():
-                self._progress.announce(f"{system}: skipping {fault}, because {why}")
-                self._impossible[system, fault] = why
+        if (record := ended.result()).failure:
+            self._progress.announce(f"Onethrone could not finish a run of {system}: {record.error}")
         self._write()
 
     def _add_time(self, system: str) -> None:
@@ -225,12 +190,8 @@ class Measurement:
     def _time_left(self, planned_round_s: float) -> str:
         """Returns the estimated time left for all systems, as text.
 
-        With a tolerance search, this is the unspent budget. Otherwise it assumes the pace of the rounds so far, or
-        `planned_round_s` seconds per round before the first one.
+        It assumes the pace of the rounds so far, or `planned_round_s` seconds per round before the first one.
         """
-        if self._plan.sized_faults:
-            spent_s = [self._spent_s.get(measured.system, 0.0) for measured in self._plan.systems]
-            return time_left(sum(max(0.0, self._plan.budget_s - s) for s in spent_s))
         remaining = self.result().remaining
         done = self._rounds_at_start - remaining
         round_s = (time.monotonic() - self._started) / done if done else planned_round_s
@@ -256,20 +217,6 @@ class Measurement:
         """Returns this system's rounds with this fault, from all its runs."""
         return [round_ for run in self._runs(measured) for round_ in run.by_fault.get(fault, ())]
 
-    def _sized_rounds(self, measured: MeasuredSystem, fault: str) -> Iterator[tuple[float, Round]]:
-        """Yields (size, round) for each of this system's rounds with this fault.
-
-        The size comes from the run's schedule, because the history does not record how long a fault was meant to last.
-        """
-        for record, run in zip(self._records(measured), self._runs(measured), strict=True):
-            if rounds := run.by_fault.get(fault):
-                try:
-                    schedule = load_schedule(RunFolder(self.folder / record.run, self.folder / "runs").schedule)
-                except ScheduleError:  # it was removed, or is damaged
-                    continue
-                sizes = {hit.id: SIZED[fault].size_of(hit) for hit in schedule.faults if hit.type == fault}
-                yield from ((sizes[round_.fault], round_) for round_ in rounds if sizes.get(round_.fault))
-
     # ---- results -----------------------------------------------------------------------------------------------------
 
     def result(self) -> Failover:
@@ -286,10 +233,6 @@ class Measurement:
             rows=[self._row(measured, fault) for measured in self._plan.systems for fault in self._plan.faults],
             violated=[run for measured in self._plan.systems for run in self._violated(measured)],
             warnings=self._warnings(),
-            tolerances=[
-                self._tolerance(measured, fault) for measured in self._plan.systems for fault in self._plan.sized_faults
-            ],
-            budget_s=self._plan.budget_s,
             spent_s=dict(self._spent_s),
             side_by_side=self._side_by_side,
         )
@@ -310,18 +253,6 @@ class Measurement:
             fault=fault,
             lease=profile.lease is not None,
         )
-
-    def _tolerance(self, measured: MeasuredSystem, fault: str) -> Tolerance:
-        """Returns the state of the tolerance search for this system and fault."""
-        profile = system_of(measured.plan).profile()
-        impossible = self._impossible.get((measured.system, fault)) or schedules.why_no_probes(measured.plan, fault)
-        return Tolerance(
-            system=measured.system,
-            fault=fault,
-            scale=SIZED[fault].scale(profile.timing.detect_s),
-            lease=profile.lease is not None,
-            impossible=impossible or "",
-        ).with_rounds(list(self._sized_rounds(measured, fault)))
 
     def _warnings(self) -> dict[str, list[str]]:
         """Returns the folders of the runs that had a warning, by its code."""

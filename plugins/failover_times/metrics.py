@@ -2,13 +2,14 @@
 
 A row describes one system with one fault. It holds the distribution of each duration, and also every round, so that a
 later measurement can be compared with it. Rounds without a duration are left out of the distributions, but appear in
-`counts`. A `Tolerance` describes one system with one fault at several sizes.
+`counts`.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from statistics import median
 from typing import Annotated, Any, Literal, get_args
@@ -21,19 +22,12 @@ from onethrone.checker.model.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.util.filesystem import files
 from onethrone.plugins.failover_times.rounds import Outcome, Round
-from onethrone.plugins.failover_times.tolerance import Tolerance
 
 FILE = "failover.json"
 
 ROUNDS_FOR_P99 = 200
 """Minimum number of rounds for a 99th percentile.  With fewer, it would depend on a single round."""
 
-RUN_OVERHEAD_S = 30.0
-"""Seconds of the budget reserved for a run's hosts, startup and check. Enough even on a busy machine."""
-PROBES_MIN_S = 15.0
-"""A run of the tolerance search starts only if at least this many seconds are left for its probes."""
-PROBES_PER_RUN = 10
-"""Repeated probes fill a run up to this number.  More would delay the next step of the bisection."""
 
 Metric = Literal["without_leader", "without_writes", "lease_failover", "overlap", "failures"]
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e9)]
@@ -54,10 +48,9 @@ class Distribution(msgspec.Struct, frozen=True):
         """Returns the statistics of these durations, or None if there are none. A p99 needs 200 durations."""
         if not durations_ms:
             return None
-        from scipy import stats
-
-        rounds = len(durations_ms)
-        p90, p99 = map(float, stats.quantile(durations_ms, [0.9, 0.99], method="inverted_cdf"))
+        rounds, ordered = len(durations_ms), sorted(durations_ms)
+        # Nearest rank, without interpolation: each percentile is a time that was really measured.
+        p90, p99 = (float(ordered[math.ceil(rounds * percent / 100) - 1]) for percent in (90, 99))
         extremes = {"min_ms": min(durations_ms), "max_ms": max(durations_ms)}
         p99_ms = p99 if rounds >= ROUNDS_FOR_P99 else None
         return cls(rounds, median_ms=median(durations_ms), p90_ms=p90, p99_ms=p99_ms, **extremes)
@@ -169,9 +162,6 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     warnings: dict[str, list[str]] = {}
     """For each warning code, the folders of the runs that had it, relative to the measurement's folder."""
     compared: BaselineComparison | None = None
-    tolerances: list[Tolerance] = []
-    budget_s: Seconds = 0.0
-    """The time budget for all runs of each system, if there is a tolerance search."""
     spent_s: dict[str, Seconds] = {}
     """The seconds spent on each system. A run during which the command was killed is not included."""
     side_by_side: int = 1
@@ -188,15 +178,12 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     def valid(self) -> Valid:
         """The verdict: False if a run violated a guarantee or a sample got worse than the baseline.
 
-        It is "unknown" if a comparison has too few rounds, or a row or tolerance search has none. A fault that cannot
-        be injected does not affect the verdict, as long as the tolerance for another fault was measured.
+        It is "unknown" if a comparison has too few rounds, or a row has none.
         """
         if self.violated or (self.compared is not None and self.compared.count("worse")):
             return False
         few = self.compared is not None and self.compared.count("too few rounds")
-        searched = [bool(tolerance.probes) for tolerance in self.tolerances if not tolerance.impossible]
-        unmeasured = bool(self.tolerances) and not (searched and all(searched))
-        if few or unmeasured or not all(sample(row.rounds, "failures") for row in self.rows):
+        if few or not all(sample(row.rounds, "failures") for row in self.rows):
             return "unknown"
         return True
 
@@ -208,32 +195,10 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
         }
         return {fault: count for fault, count in missing.items() if count > 0}
 
-    def probing_s(self, system: str) -> float:
-        """Returns the seconds of the system's budget that are left for the schedule of its next run."""
-        return self.budget_s - self.spent_s.get(system, 0.0) - RUN_OVERHEAD_S
-
-    def next_probes(self, system: str) -> list[tuple[str, float]]:
-        """Returns the (fault, size) pairs for the system's next run, the most useful first.
-
-        The list is empty if the system's tolerance search is finished or out of time.
-        """
-        own = [tolerance for tolerance in self.tolerances if tolerance.system == system]
-        narrowing = _round_robin({tolerance.fault: tolerance.narrowing_sizes() for tolerance in own})
-        repeated = _round_robin({tolerance.fault: tolerance.repeated_sizes(self.rounds_per_fault) for tolerance in own})
-        if self.probing_s(system) < PROBES_MIN_S:
-            return []
-        return (narrowing + repeated)[: max(len(narrowing), PROBES_PER_RUN)]
-
     @property
     def remaining(self) -> int:
-        """The number of rounds still to be measured. For a tolerance search, only the next run counts."""
-        return sum(sum(self.missing(system).values()) + len(self.next_probes(system)) for system in self.systems)
-
-
-def _round_robin(sizes: Mapping[str, Sequence[float]]) -> list[tuple[str, float]]:
-    """Returns (fault, size) pairs in round-robin order, so that all faults are tried even if time runs out."""
-    turns = range(max(map(len, sizes.values()), default=0))
-    return [(fault, own[turn]) for turn in turns for fault, own in sizes.items() if turn < len(own)]
+        """The number of rounds still to be measured."""
+        return sum(sum(self.missing(system).values()) for system in self.systems)
 
 
 def row_of(rounds: Sequence[Round], **fields: Any) -> FailoverRow:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from onethrone.declarations.commands import Subcommand
+from onethrone.extension import Offer
 from onethrone.plugin import Plugin
 
 
@@ -12,8 +13,16 @@ def _command() -> object:
     return failover
 
 
+def _listing() -> object:
+    from onethrone.plugins.failover_times.listing import LISTING
+
+    return LISTING
+
+
 PLUGIN = Plugin(
     name="failover_times",
     summary="Measures how long failovers take.",
     commands=(Subcommand("failover", "Measure how long failovers take.", "Test your system", _command),),
+    extends=("serve",),
+    offers=(Offer("serve", "failover", _listing),),
 )

@@ -11,12 +11,10 @@ from typing import Any
 from onethrone.checker.text.plural import plural
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
-from onethrone.harness.util.formats import durations
 from onethrone.harness.util.terminal.columns import aligned
 from onethrone.harness.util.terminal.printing import Row, colored, with_rows
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.grudges import SHAPES
-from onethrone.plugins.failover_times import tolerance_report
 from onethrone.plugins.failover_times.metrics import (
     Distribution,
     Failover,
@@ -58,7 +56,7 @@ def headline(failover: Failover) -> str:
         return f"{plural(failover.remaining, 'round is', 'rounds are')} still to be measured"
     if failover.compared is not None:
         return _comparison_headline(failover)
-    return tolerance_report.headline(failover) if failover.tolerances else _slowest(failover)
+    return _slowest(failover)
 
 
 def _comparison_headline(failover: Failover) -> str:
@@ -118,10 +116,8 @@ def ending(failover: Failover, folder: Path) -> str:
     samples = failover.compared.samples if failover.compared else []
     worse = [f"{sample.system}, {sample.fault}, {change(sample)}" for sample in samples if sample.result == "worse"]
     remarks = [f"{row.system}, {row.fault}: {notes(row)}" for row in failover.rows if _has_trouble(row)]
-    rounds = sum(len(row.rounds) for row in failover.rows) + sum(len(search.probes) for search in failover.tolerances)
+    rounds = sum(len(row.rounds) for row in failover.rows)
     more = ["failover", "--resume", str(folder), "--rounds", str(2 * failover.rounds_per_fault)]
-    if failover.tolerances:
-        more += ["--tolerance", durations.notation(2 * failover.budget_s)]
     command = ["check", str(folder / failover.violated[0].run)] if failover.violated else more
     rows: list[Row] = [
         ("Violation", [truncate(run.summary, IMPACT_CHARS_MAX) for run in failover.violated[:1]]),
@@ -133,12 +129,10 @@ def ending(failover: Failover, folder: Path) -> str:
             ],
         ),
         ("Worse", _first_and_count(worse)),
-        ("Tolerates", tolerance_report.tolerated(failover)),
         ("Medians", (_medians(failover, system) for system in failover.systems)),
-        ("Longest", "" if worse or failover.tolerances else _longest(failover)),
+        ("Longest", "" if worse else _longest(failover)),
         ("Also", [*_first_and_count(remarks), failover.caveat]),
         ("Tested", f"{plural(rounds, 'round')} on {failover.hosts}"),
-        ("Not tested", next(tolerance_report.unmeasured(failover), "")),
         ("Report", str(folder / "report.html")),
         ("Next", shlex.join(["onethrone", *command])),
     ]
@@ -184,9 +178,8 @@ def _longest(failover: Failover) -> str:
 
 def table(failover: Failover) -> str:
     """Returns all statistics of the measurement as text tables, for `-v`."""
-    lines = tolerance_report.lines(failover)
     headings = ("fault", "system", "", "rounds", "min", "median", "p90", "p99", "max", "")
-    lines += aligned([headings, *_rows(failover)], right=range(3, 9))
+    lines = aligned([headings, *_rows(failover)], right=range(3, 9))
     lines += ["", *(f"{system}: {description}" for system, description in systems(failover).items())]
     lines += [f"{run.run}: {run.summary}" for run in failover.violated]
     if failover.compared is not None:
@@ -233,7 +226,6 @@ def render(failover: Failover) -> str:
             "failover": failover,
             "headline": headline(failover),
             "systems": systems(failover),
-            "tolerance": tolerance_report.view(failover) if failover.tolerances else None,
             "legend": [
                 " or ".join(dict.fromkeys(NAMES[row.distributions[place][0]] for row in failover.rows))
                 for place in (0, 1)

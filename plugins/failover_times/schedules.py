@@ -13,9 +13,6 @@ candidate can stop and compete again.
 
 Member replacements get short runs of their own, because each uses up a spare host. Such a round lasts until the
 membership change is decided. The user's own hosts have no spares, so there the new server reuses the old server's host.
-
-The probes of a tolerance search (`tolerance`) also get their own runs, which end early when the budget is spent. Each
-probe waits until the cluster has converged and acknowledged a write, so that the previous probe does not affect it.
 """
 
 from __future__ import annotations
@@ -27,7 +24,7 @@ from itertools import chain
 
 import msgspec
 
-from onethrone.checker.model.schema import CLIENT_TIMEOUT_S, LeaseTerms
+from onethrone.checker.model.schema import LeaseTerms
 from onethrone.harness import UsageError
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
@@ -40,7 +37,6 @@ from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import APPLICATION
-from onethrone.plugins.failover_times.tolerance import SIZED
 
 ROUNDS_PER_RUN = 20
 """Maximum number of rounds in one run.  They take two to three minutes, which limits the cost of a failed run."""
@@ -51,6 +47,9 @@ REPLACEMENTS = {
 }
 """The two ways in which `replace-member` is measured."""
 REPLACEMENTS_PER_RUN = 4
+
+_BY_SEVERITY = ("delay", "loss", "disk-slow")
+"""Fault types that users ask for, but that cause a failover only if they are severe enough."""
 
 WARM_UP_S, RECOVERY_S = 2.0, 1.0
 """Seconds before the first round, and of each recovery phase after the last one."""
@@ -107,15 +106,14 @@ def fault_names(words: Iterable[str]) -> tuple[str, ...]:
 def check_names(names: Sequence[str]) -> None:
     """Raises UsageError if a fault does not exist or has no single failover time."""
     for name in names:
-        if name in SIZED and name not in faults():
-            remedy = "Add --tolerance 10m to measure how severe this fault can get before the leader changes."
+        if name in _BY_SEVERITY:
             raise UsageError(
                 f"{name} has no single failover time, because its effect depends on how severe it is",
                 where="--faults",
-                remedy=remedy,
+                remedy=f"To test it, use `onethrone run --faults {name}`.",
             )
         if name not in faults():
-            raise UsageError(f"unknown fault {name!r}{did_you_mean(name, [*faults(), *SIZED])}", where="--faults")
+            raise UsageError(f"unknown fault {name!r}{did_you_mean(name, faults())}", where="--faults")
 
 
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
@@ -153,51 +151,6 @@ def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Sc
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=deadline_s + 1)
     schedule = _schedule(_next_rounds(rounds), number, servers, for_s=2 * system.profile().timing.detect_s + 1)
     return plan.replace(seed=number, workload=workload(servers), nemesis=nemesis), schedule
-
-
-def probing_run_of(
-    plan: Plan, probes: Sequence[tuple[str, float]], number: int, limit_s: float
-) -> tuple[Plan, Schedule]:
-    """Returns the plan and the schedule of a tolerance run that injects these (fault, size) pairs in order.
-
-    `number` is the number of the run, and is used as its seed. The schedule ends early after `limit_s` seconds.
-    """
-    profile, servers, rng = system_of(plan).profile(), len(host_names(plan)), random.Random(number)
-    lease_s = profile.lease_time_s
-    hits = [SIZED[name].fault(size, profile.timing.detect_s, bool(lease_s)) for name, size in probes]
-    jitter_s = JITTER_LEASES * lease_s if lease_s else JITTER_S
-    schedule = Schedule.in_sequence(
-        (
-            msgspec.structs.replace(hit, id=f"f{index}", at_s=rng.uniform(0, jitter_s), after=CONVERGED)
-            for index, hit in enumerate(hits, 1)
-        ),
-        seed=number,
-        servers=servers,
-        warm_up_s=lease_s or WARM_UP_S,
-        # TCP may stay silent after heavy loss, and the failure detector then fires after the fault.
-        rest_s=REST_LEASES * lease_s if lease_s else max(REST_S, profile.timing.detect_s),
-        majority_recovery_s=RECOVERY_S,
-        full_recovery_s=RECOVERY_S,
-        until=CONVERGED,
-        lease_time_s=lease_s,
-    )
-    # With the short `WRITE_DEADLINE_S`, writes would stop because our clients give up, not because of the system.
-    clients = plan.workload if lease_s else msgspec.structs.replace(workload(servers), deadline_s=CLIENT_TIMEOUT_S)
-    limit_s = round(min(limit_s, 2 * schedule.duration_s), 3)  # a run shows its limit as the time that it will take
-    return plan.replace(seed=number, workload=clients), msgspec.structs.replace(schedule, limit_s=limit_s)
-
-
-def why_no_probes(plan: Plan, name: str) -> str | None:
-    """Returns why the plan rules out a tolerance search with this fault, or None if it does not.
-
-    This looks at the system's roles and the plan's limits, but not at what the hosts support.
-    """
-    profile = system_of(plan).profile()
-    _, schedule = probing_run_of(plan, [(name, SIZED[name].scale(profile.timing.detect_s).smallest)], 0, 0.0)
-    roles = [mistake.message for mistake in missing_roles(plan, system_of(plan), schedule)]
-    if roles:
-        return roles[0]
-    return next(iter(over_limits(plan, schedule).values()), None)
 
 
 def workload(servers: int) -> WorkloadPlan:

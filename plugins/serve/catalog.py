@@ -1,8 +1,8 @@
 """Lists every run and campaign in a results folder, as the rows of a table.
 
-A folder with a history or `results.json` is a run. A folder with one of the files in `_SERIES` is a series of runs: a
-campaign, a comparison of two campaigns, a failover measurement, a bisection, or a shrink on hosts. Every folder except
-a run's is searched recursively, and the runs of a series are listed below the series. A row is built from
+A folder with a history or `results.json` is a run. A folder with one of `_series_kinds` is a series of runs: a
+campaign, a shrink on hosts, or a kind that a plug-in offers (`harness.runs.series.listing`). Every folder
+except a run's is searched recursively, and the runs of a series are listed below the series. A row is built from
 `results.json` (or the file of the series) and the history's first line, and is cached until one of these files
 changes. So a rescan costs two `stat` calls per finished run, and reads no history.
 
@@ -28,11 +28,10 @@ import msgspec
 from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.model.levels import saved_violation_fails
+from onethrone.extension import offers_to
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
+from onethrone.harness.runs.series.listing import SeriesListing
 from onethrone.harness.util.formats.toml import DOTS_MAX
-from onethrone.plugins.bisect.bisection import Bisection
-from onethrone.plugins.failover_times.metrics import decode as decode_failover
-from onethrone.plugins.failover_times.report import headline
 from onethrone.plugins.serve.tree import NotFound, Tree
 
 DEPTH_MAX = 8
@@ -56,15 +55,6 @@ _STAMP = re.compile(r"(\d{8}T\d{6})Z(?:-\d+)?")
 _SEED = re.compile(r"(?<!\S)seed\s+(\d+)(?!\S)")
 
 _RUNS = ("run", "simulated", "shrunk")
-_SERIES = {
-    "summary.json": "campaign",
-    "campaign.jsonl": "campaign",
-    "failover.json": "failover",
-    "bisect.json": "bisect",
-    "compare.json": "comparison",
-    "tried.jsonl": "shrink",
-}
-"""The kind of series by the file that marks its folder."""
 
 VERDICTS: dict[object, str] = {True: "passed", False: "failed", "unknown": "inconclusive"}
 
@@ -78,7 +68,7 @@ class CatalogRow:
     location: str
     """The same path, not URL-encoded."""
     kind: str
-    """ "run", "simulated", "shrunk", or a kind of series (a value of `_SERIES`)."""
+    """ "run", "simulated", "shrunk", or a kind of series (a value of `_series_kinds`)."""
     verdict: str
     """ "passed", "warnings", "failed", "inconclusive", "running", or "none"."""
     when: float
@@ -152,7 +142,7 @@ class _Results(msgspec.Struct):
 
 
 class _Summary(msgspec.Struct):
-    """The part of `summary.json` or `compare.json` that the table shows."""
+    """The part of `summary.json` that the table shows."""
 
     valid: bool | str
     outcome: str = ""
@@ -280,8 +270,6 @@ def _name(parts: tuple[str, ...]) -> str:
     The path is `<name>/<time>`, or `<campaign>/<time>/runs/.../<name>/<time>` for a run in a campaign.
     """
     name = parts[-2] if len(parts) > 1 else parts[-1]
-    if name == "compared":
-        return "comparison"
     if parts[-3:-2] == ("failures",):
         return f"{parts[0]} {name}"
     return f"{parts[0]} {name}" if "runs" in parts[2:] else name
@@ -292,11 +280,24 @@ def _has_history(names: frozenset[str]) -> bool:
     return "history.jsonl" in names or any(name.startswith("history.jsonl") for name in names)
 
 
+def _listings() -> dict[str, SeriesListing]:
+    """Returns the kinds of series that other plug-ins save, by name."""
+    offered = {kind: load() for kind, load in offers_to("serve").items()}
+    return {kind: listing for kind, listing in offered.items() if isinstance(listing, SeriesListing)}
+
+
+def _series_kinds() -> dict[str, str]:
+    """Maps each file that marks the folder of a series to its kind. The first match counts."""
+    offered = {listing.file: kind for kind, listing in _listings().items()}
+    # A plug-in's series has a `tried.jsonl` too, so that comes last.
+    return {"summary.json": "campaign", "campaign.jsonl": "campaign", **offered, "tried.jsonl": "shrink"}
+
+
 def _series_file(names: frozenset[str]) -> str | None:
     """Returns the name of the file that marks a folder as a series of runs, or None if it is not a series."""
     if _has_history(names):
         return None
-    return next((name for name in _SERIES if name in names), None)
+    return next((name for name in _series_kinds() if name in names), None)
 
 
 def _cache_key(path: str, status: os.stat_result, names: frozenset[str]) -> tuple[int, ...]:
@@ -344,10 +345,10 @@ def _read_row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
     }
     try:
         if file := _series_file(names):
-            fields |= {"kind": _SERIES[file], "sentence": "No summary yet."}
+            fields |= {"kind": _series_kinds()[file], "sentence": "No summary yet."}
             if file.endswith(".json"):
-                fields |= _series_fields(_SERIES[file], _read(tree, folder / file))
-            fields |= _shrunk_run_fields(tree, folder, _SERIES[file])
+                fields |= _series_fields(_series_kinds()[file], _read(tree, folder / file))
+            fields |= _shrunk_run_fields(tree, folder, _series_kinds()[file])
         else:
             fields |= _run_fields(tree, folder, names)
             if "results.json" in names:
@@ -448,29 +449,15 @@ def _series_fields(kind: str, text: bytes) -> dict[str, Any]:
 
     The verdict corresponds to the command's exit code. An unfinished series has no verdict.
     """
-    if kind == "failover":
-        measured = decode_failover(text)
-        verdict = (
-            "none"
-            if measured.remaining and not measured.violated
-            else _verdict(measured.valid, bool(measured.warnings))
-        )
-        return {"verdict": verdict, "sentence": headline(measured), "system": _text(", ".join(measured.systems))}
-    if kind == "bisect":
-        bisection = msgspec.json.decode(_old_files.upgrade_saved(text, "bisect.json"), type=Bisection)
-        answer, system = bisection.answer(), _text(bisection.system)
-        if bisection.next() is not None:
-            return {"sentence": "The bisection has not finished.", "system": system}
-        return {
-            "verdict": "passed" if answer.release else "inconclusive",
-            "sentence": answer.sentence,
-            "system": system,
-        }
+    if listing := _listings().get(kind):
+        result = listing.read(text)
+        verdict = "none" if result.valid is None else _verdict(result.valid, result.has_warnings)
+        return {"verdict": verdict, "sentence": result.sentence, "system": _text(result.system)}
     summary = _summary.decode(text)
     return {
         "verdict": _verdict(summary.valid, summary.outcome == "warnings"),
         "sentence": summary.summary,
-    } | (_campaign_fields(text) if kind == "campaign" else {})
+    } | _campaign_fields(text)
 
 
 def _campaign_fields(text: bytes) -> dict[str, Any]:

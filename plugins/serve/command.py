@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from onethrone.extension import require_extra
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RESULTS, WholeNumber
 from onethrone.harness.util.process import signals
@@ -37,6 +38,8 @@ def serve(folder: Path | None, results: Path, host: str, port: int) -> None:
     The server is read-only, and listens only on localhost by default. With --host, anybody who can reach that address
     can read all results.
     """
+    for module in ("flask", "waitress"):
+        require_extra("serve", module, "`onethrone serve`")
     from onethrone.plugins.serve.server import ResultsServer
 
     results, where = (folder, str(folder)) if folder else (results, f"--results {results}")

@@ -1,4 +1,4 @@
-"""More of what is fuzzed: the commands that measure, search, compare and pack runs, and those that manage hosts."""
+"""More of what is fuzzed: the commands that measure, search and pack runs, and those that manage hosts."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def _setting(box: Box) -> tuple[str, str]:
 
 
 def _failover(box: Box) -> list[str]:
-    choices: Options = {"--rounds": ["1", "3"], "--tolerance": ["2m"], **_OUTPUT}
+    choices: Options = {"--rounds": ["1", "3"], **_OUTPUT}
     choice = box.rng.randrange(6)
     if choice == 0:
         return ["failover", "--system", "/".join(_setting(box))]
@@ -81,13 +81,6 @@ def _bisect(box: Box) -> list[str]:
     if box.rng.randrange(2):
         arguments = [schedule(box), "--install=true {version}", "--hosts=lab:3", "--guarantee=epochs"]
     return ["bisect", *arguments, "--versions=0.3.11,0.3.13", *box.options(choices | _ON_HOSTS, 2)]
-
-
-def _compare(box: Box) -> list[str]:
-    name = box.rng.choice(("campaign.jsonl", "campaign.jsonl", "campaign.toml"))
-    campaigns = [_saved(box, "nightly", name), str(box.corpus.saved / "nightly")]
-    box.rng.shuffle(campaigns)
-    return ["compare", *campaigns, *box.options({"--json": None}, 1)]
 
 
 # ---- archives --------------------------------------------------------------------------------------------------------
@@ -333,7 +326,6 @@ def _completion(box: Box) -> list[str]:
 TARGETS = {
     "failover": Target(8, _failover, onethrone),
     "bisect": Target(6, _bisect, onethrone),
-    "compare": Target(5, _compare, onethrone),
     "pack": Target(1, _pack, onethrone),
     "check PACK": Target(6, _unpack, onethrone),
     "system": Target(10, _system, onethrone),

@@ -151,10 +151,6 @@ def runs_it_again(result: CommandResult, run: Run) -> None:
     assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
 
 
-def finds_nothing_worse(result: CommandResult, run: Run) -> None:
-    result.expect(0, 2)
-
-
 def tries_both_releases(result: CommandResult, run: Run) -> None:
     assert len(list(result.expect(0, 2).folder.glob("**/2*/history.jsonl*"))) >= 2
 
@@ -179,7 +175,6 @@ COLUMNS = {
     "markdown": Column("report RUN --to md", prints_markdown),
     "pack": Column("pack RUN", keeps_the_verdict_when_unpacked),
     "edn": Column("report RUN --to edn --out out", exports_every_op),
-    "compare": Column("compare RUN RUN", finds_nothing_worse),
     "system": Column("system check PATTERNS --log RUN --json", explains_its_logs),
     "replay": Column("replay RUN", finds_no_difference),
     "simulate": Column(f"simulate --schedule RUN {' '.join(QUICKLY)}", simulates_it),

@@ -1,4 +1,4 @@
-"""Every output for recorded campaigns, and the pages of `compare`, `failover`, `bisect` and `serve`."""
+"""Every output for recorded campaigns, and the pages of `failover`, `bisect` and `serve`."""
 
 from __future__ import annotations
 
@@ -36,17 +36,6 @@ def test_campaign(name: str, transcript: Transcript, snapshot: SnapshotAssertion
 @pytest.mark.parametrize("name", ["night/20261201T124553Z", "seeds/20261201T125025Z"], ids=["hosts", "simulated"])
 def test_old_campaign(name: str, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
     transcript.add_all_outputs(unpack(OLD_RESULTS, ".") / name)
-    assert transcript.text() == snapshot
-
-
-@pytest.mark.parametrize("later", ["campaign", "campaign-without-plan"])
-def test_compare(later: str, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
-    before = unpack(RECORDED / "campaign.tar.xz", "before")
-    after = unpack(RECORDED / f"{later}.tar.xz", "after")
-    transcript.run("compare", before, after, "-v", "--out", "compared")
-    transcript.run("compare", before, after, "--json", "--out", "compared")
-    for page in sorted(Path("compared").glob("*.html")):
-        transcript.add_page(page)
     assert transcript.text() == snapshot
 
 

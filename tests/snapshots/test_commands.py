@@ -16,7 +16,7 @@ from tests.snapshots.transcript import (
 
 COMMANDS = [
     "", "run", "failover", "campaign", "system", "system init", "system check", "list", "check", "report", "serve",
-    "compare", "import", "shrink", "bisect", "pack", "hosts", "hosts check", "hosts down", "hosts images",
+    "import", "shrink", "bisect", "pack", "hosts", "hosts check", "hosts down", "hosts images",
     "hosts images build", "hosts images kubernetes", "hosts images list", "hosts images remove",
     "hosts list", "hosts shell", "hosts up", "heal",
     "completion", "simulate", "replay",
@@ -73,8 +73,6 @@ ERRORS = {
     "check-missing-guarantee": "check run --guarantee missing.py:check",
     "report-format": "report run --to pdf",
     "report-group": "report run --group nope",
-    "compare-runs": "compare run run",
-    "compare-nothing": "compare",
     "shrink-passed-run": "shrink run",
     "replay-without-journal": "replay run",
     "bisect-without-run": "bisect",

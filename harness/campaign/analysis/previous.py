@@ -97,11 +97,6 @@ def read(folder: Path) -> SavedCampaign:
     return SavedCampaign(folder, plans.read(folder / plans.PLAN), read_totals(folder))
 
 
-def latest(results: Path) -> SavedCampaign | None:
-    """Returns the latest campaign in `results` that has ended, is readable, and has a passed or failed run, or None."""
-    return next(_ended_campaigns(_folders(results)), None)
-
-
 def predecessor(campaign: SavedCampaign) -> SavedCampaign | None:
     """Returns the latest earlier campaign that has ended and tested one of the same systems, or None."""
     folder = campaign.folder.resolve()
@@ -118,11 +113,11 @@ def _folders(results: Path) -> list[Path]:
     return []
 
 
-def _ended_campaigns(folders: list[Path], programs: Collection[Program] = ()) -> Iterator[SavedCampaign]:
-    """Yields the readable campaigns that have ended and tested one of `programs`, or any system if that is empty."""
+def _ended_campaigns(folders: list[Path], programs: Collection[Program]) -> Iterator[SavedCampaign]:
+    """Yields the readable campaigns that have ended and tested one of `programs`."""
 
     def has_wanted(targets: Collection[plans.Target]) -> bool:
-        return any(not programs or program_of(target) in programs for target in targets)
+        return any(program_of(target) in programs for target in targets)
 
     for folder in folders[:TRIED_MAX]:
         try:

@@ -1,7 +1,7 @@
 """A campaign's results, computed in one pass over its journal. Every output is a view of them.
 
     campaign.jsonl --> totals --> verdict --> failures      terminal, markdown, webhook, junit,
-                              `-> tables, untested          summary_file, report, compare
+                              `-> tables, untested          summary_file, report
 
     results = read(folder)
     print(results.verdict.sentence)

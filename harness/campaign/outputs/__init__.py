@@ -1,1 +1,1 @@
-"""The output formats of a campaign's results, and the comparison of two campaigns."""
+"""The output formats of a campaign's results."""

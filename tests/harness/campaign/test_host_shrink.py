@@ -14,6 +14,7 @@ from onethrone.checker import catalog
 from onethrone.harness.campaign import host_shrink
 from onethrone.harness.campaign.analysis.failure_groups import FollowUp
 from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
+from onethrone.harness.campaign.control.processes import JobProcesses
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
@@ -146,11 +147,11 @@ def test_the_first_failure_is_shrunk_at_once_and_within_the_limit_of_labs(
 ) -> None:
     plan = with_hosts(PLAN, jobs=jobs)
     controller = Controller(tmp_path, plan, SessionClock(3600), lambda _: None)
-    monkeypatch.setattr(controller, "_child", lambda *_: stand_in(tmp_path))
+    monkeypatch.setattr(JobProcesses, "start", lambda *_: stand_in(tmp_path))
     fail(controller.state, "etcd", "lost-write")  # zookeeper has had no run yet
     try:
-        controller._assign_all()
-        first, *others = [worker for worker in controller.workers if worker.child]
+        controller._dispatcher.assign_all()
+        first, *others = [worker for worker in controller._session.workers if worker.child]
         assert (first.is_shrinking, first.labs, len(others)) == (True, granted, jobs - granted)
         if granted > 1:
             monkeypatch.setattr(os, "environ", lab_grant.environment(tmp_path / "failures/g1/shrink"))

@@ -245,11 +245,11 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
     plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)), heal_after_s=30.0)
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, SessionClock(60.0), lambda _: None)
-    worker = controller.workers[0]
+    worker = controller._session.workers[0]
     worker.pending = controller.state.next_run(worker.name)
-    worker.started_at = began = controller._clock.now()
+    worker.started_at = began = controller._session.clock.now()
     try:
-        controller._on_exit(worker, -signal.SIGKILL, why)
+        controller._supervisor._on_exit(worker, -signal.SIGKILL, why)
         assert worker.shared.backoff_until > began + 2 * plan.heal_after_s
     finally:
         controller._stop_all_and_wait()
@@ -264,7 +264,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)))
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, SessionClock(60.0), lambda _: None)
-    worker = controller.workers[0]
+    worker = controller._session.workers[0]
     worker.child = child = ChildProcess(
         ["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=600
     )
@@ -295,12 +295,12 @@ def test_a_run_that_outlasts_the_campaign_is_stopped_and_then_killed(
     plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)))
     controller = Controller(tmp_path, plan, SessionClock(600), lambda _: None)
     argv = ["command", "serve", "--port", "0", "--results", str(tmp_path)]
-    controller.workers[0].pending = controller.state.next_run("n1,n2,n3")
-    controller.workers[0].child = child = ChildProcess(argv, tmp_path, end_s=600)
+    controller._session.workers[0].pending = controller.state.next_run("n1,n2,n3")
+    controller._session.workers[0].child = child = ChildProcess(argv, tmp_path, end_s=600)
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
     try:
-        controller._session = SessionClock(600, time.monotonic() - 600 - late_s)
+        controller._session.time = SessionClock(600, time.monotonic() - 600 - late_s)
         controller._check_clock()
         assert child.why == why
         until(lambda: (child.poll() is not None) == is_killed, "it is killed", 20)

@@ -24,6 +24,7 @@ from onethrone.harness.campaign import retention
 from onethrone.harness.campaign.analysis.results import read as read_results
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.analysis.verdict import decide
+from onethrone.harness.campaign.control.recovery import recover
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
@@ -243,12 +244,12 @@ def test_a_resumed_campaign_makes_the_repeat_while_it_has_time(
 
     controller = Controller(state.folder, PLAN_OF_ONE, SessionClock(60.0), lambda _: None)
     try:
-        controller._recover()
+        recover(controller._session)
         (repeat,) = controller.state.waiting
         assert (repeat.job.repeats, repeat.job.seed) == (first.id, first.seed)
-        assert controller._is_ready(repeat, controller.workers[0], 1.0)
-        controller._halt(TIME_UP)
-        assert not controller._is_ready(repeat, controller.workers[0], 1.0)
+        assert controller._dispatcher._is_ready(repeat, controller._session.workers[0], 1.0)
+        controller._session.halt(TIME_UP)
+        assert not controller._dispatcher._is_ready(repeat, controller._session.workers[0], 1.0)
     finally:
         controller.state.close()
 
@@ -295,7 +296,7 @@ def start_rerun(state: CampaignState, left_s: float) -> tuple[str, JobSpec]:
         patch.setattr(JobLauncher, "run", lambda _, folder, run, *__, **___: started.append(run))
         (rerun,) = controller.state.totals.pending.values()
         (folder := copy / "runs" / rerun.job.id).mkdir()
-        controller._child(controller.workers[0], rerun.job, folder)
+        controller._supervisor._processes.start(controller._session.workers[0], rerun.job, folder)
     schedule = written_schedule.load(Path(str(started[0].nemesis.schedule)))
     return " ".join(fault.id for fault in schedule.faults), read_spec(folder)
 

@@ -18,7 +18,6 @@ NEED_NOTHING = {
 ASK_FOR = {
     **dict.fromkeys(("run", "heal", "hosts check"), "--hosts"),
     "campaign": "--system",
-    "compare": "BEFORE AFTER",
     "bisect": "--versions",
 }
 """All others print their usage."""

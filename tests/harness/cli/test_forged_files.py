@@ -22,7 +22,7 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.slow
 
 DEEP = 500_000 * "["
-COMPARE, JOURNAL = "compare nightly nightly", "nightly/campaign.jsonl"
+CAMPAIGN, JOURNAL = "check nightly", "nightly/campaign.jsonl"
 FAILOVER, BISECT = "failover --resume failover", "bisect --resume bisect"
 HISTORY = f"failover/{MEASURED}/history.jsonl"
 SYSTEM = "system check thing.toml --log log"
@@ -56,12 +56,12 @@ def exit_code(command: str) -> object:
 @pytest.mark.parametrize(
     ("command", "forgery", "words"),
     [
-        (COMPARE, (JOURNAL, '"what"', '"odd"'), "campaign.jsonl:1: "),
-        (COMPARE, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
-        (COMPARE, (JOURNAL, '"bytes":', '"bytes":-'), "campaign.jsonl:"),
-        (COMPARE, (JOURNAL, '"bins":{', '"bins":{"99999":1,'), "campaign.jsonl:"),
-        (COMPARE, (JOURNAL, '"ok":true', '"ok":true,"faults":[]'), "campaign.jsonl:"),
-        (COMPARE, ("nightly/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "missing from this plan"),
+        (CAMPAIGN, (JOURNAL, '"what"', '"odd"'), "campaign.jsonl:1: "),
+        (CAMPAIGN, (JOURNAL, r'"at":[\d.]+', '"at":1e18'), "campaign.jsonl:1: "),
+        (CAMPAIGN, (JOURNAL, '"bytes":', '"bytes":-'), "campaign.jsonl:"),
+        (CAMPAIGN, (JOURNAL, '"bins":{', '"bins":{"99999":1,'), "campaign.jsonl:"),
+        (CAMPAIGN, (JOURNAL, '"ok":true', '"ok":true,"faults":[]'), "campaign.jsonl:"),
+        (CAMPAIGN, ("nightly/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "missing from this plan"),
         (FAILOVER, ("failover/failover.json", r'"systems": [^]]+', '"systems": ['), "damaged"),
         (FAILOVER, ("failover/failover.json", r'(leader_ms": )[\d.]+', r"\g<1>1e308"), "damaged"),
         (FAILOVER, ("failover/failover.json", "{", '{"a":' + DEEP), "nested too deeply"),

@@ -26,15 +26,6 @@ def test_a_fault_that_no_fault_type_does_gets_no_guess(
         assert (code, "did you mean" in err, "docs/limits.md" in err) == (254, False, True), err
 
 
-def test_a_comparison_of_two_runs_names_the_commands_for_that(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    for name in ("history.jsonl", "plan.toml", "schedule.json"):
-        (tmp_path / name).touch()
-    code, _, err = command(capsys, "compare", tmp_path, tmp_path)
-    assert (code, "onethrone failover" in err) == (254, True)
-
-
 @pytest.mark.parametrize(
     ("words", "hosts", "meant"),
     [

@@ -305,13 +305,12 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
 # ---- folders that are resumed ----------------------------------------------------------------------------------------
 
 
-def test_an_untrusted_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
+def test_an_untrusted_campaign_is_checked_and_reported_but_not_resumed(onethrone: Command) -> None:
     system = f"{run_with()}.extra:X"
     folder = fake_campaign(Path("nightly"), None)
     plan = {"targets": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
     (folder / campaigns.PLAN).write_text(tomli_w.dumps(plan))
     edit(folder / journal.FILE, '"onethrone"', f'"{system}"')
-    assert onethrone("compare", folder, folder)[0] in (0, 2)
     assert onethrone("check", folder)[0] in (0, 2)
     assert onethrone("report", folder)[0] == onethrone("report", folder, "--to", "md")[0] == 0
     for argv in (["--resume", folder], [folder / campaigns.PLAN]):
@@ -324,7 +323,7 @@ def test_an_untrusted_campaign_cannot_reach_out_of_its_folder(onethrone: Command
     folder = fake_campaign(Path("nightly"), None)
     Path("precious").mkdir()
     (folder / ".report").symlink_to("../precious")
-    onethrone("compare", folder, folder)
+    onethrone("check", folder)
     code, output = onethrone("campaign", "--resume", folder)
     assert (code, "link = .report -> " in output) == (254, True), output
     assert not os.listdir("precious")

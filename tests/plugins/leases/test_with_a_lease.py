@@ -37,7 +37,6 @@ from onethrone.plugins.failover_times import measurement, metrics, report
 from onethrone.plugins.failover_times.command import _new_plan, _with_defaults
 from onethrone.plugins.failover_times.rounds import Round, read_rounds
 from onethrone.plugins.failover_times.schedules import run_of
-from onethrone.plugins.failover_times.tolerance import Probe
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.journeys.command import onethrone
 from tests.support.failover_results import measured
@@ -119,11 +118,7 @@ def test_a_fault_of_the_store_may_stop_the_work_without_a_failover(
     run = Run().works("n2", 1, 5.5, token=1).works("n2", resumes_at, token=1)
     run.fault("f1", "disk-slow", [{"disk": ["n1"]}], 5, 10, targets=["n1"])
     (round_,) = run.rounds(tmp_path)
-    assert (round_.outcome, Probe(1, round_).failed("leader"), Probe(1, round_).failed("writes")) == (
-        "led",
-        False,
-        stopped,
-    )
+    assert (round_.outcome, round_.change, (round_.without_work_ms or 0) > 2000) == ("led", None, stopped)
 
 
 def test_a_round_that_an_interruption_cut_short_is_no_round(tmp_path: Path) -> None:

@@ -239,16 +239,13 @@ def test_all_that_has_a_page_is_listed_below_its_campaign_and_trial_runs_are_fol
     campaign = tmp_path / "nightly" / "20261127T200000Z"
     put_run(campaign / "runs" / "h00001", "h00001", "20261127T200100Z")
     put_run(tmp_path, "later", "20261127T200030Z")
-    small, compared = campaign / "failures" / "g1" / "small", campaign / "compared" / "nightly-1"
+    small = campaign / "failures" / "g1" / "small"
     put_run(small / "runs", "h00001", "20261127T200200Z")
     (small / "tried.jsonl").touch()
     (small / "failing").symlink_to("runs/h00001/20261127T200200Z")
-    compared.mkdir(parents=True)
-    for file in (campaign / "summary.json", compared / "compare.json"):
-        file.write_text(json.dumps({"valid": True, "summary": "Fine"}))
-        file.with_name("report.html").write_text("<p>a page")
+    (campaign / "summary.json").write_text(json.dumps({"valid": True, "summary": "Fine"}))
+    (campaign / "report.html").write_text("<p>a page")
     os.utime(small, (2e9, 2e9))
-    os.utime(compared, (1e9, 1e9))
     with serving(tmp_path) as server:
         folded = get(server, "/").body
         (unfold,) = re.findall(r'<a class="trials" href="(.*?)".*1 trial run<', folded)
@@ -262,7 +259,6 @@ def test_all_that_has_a_page_is_listed_below_its_campaign_and_trial_runs_are_fol
             (1, "/failures/g1/small/failing"),
             (2, "/failures/g1/small/runs/h00001/20261127T200200Z"),
             (1, "/runs/h00001/h00001/20261127T200100Z"),
-            (1, "/compared/nightly-1"),
         ]
         for _, path in links:
             assert get(server, f"/r/{path}/report.html").headers["content-type"].startswith("text/html")

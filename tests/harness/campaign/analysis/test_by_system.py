@@ -268,17 +268,6 @@ def test_a_longest_time_links_to_the_run_that_had_it(tmp_path: Path) -> None:
     assert links == [("h00001", "3.0"), ("h00002", "4.0")]
 
 
-@pytest.mark.slow
-def test_a_comparison_leads_with_a_failure_that_persists_and_names_each_limit_once(
-    campaign: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    later = counted_campaign(tmp_path / "nightly" / "2", TARGETS, ("old", violating("epoch-decreased")))
-    code, out, _ = command(capsys, "compare", campaign, later)
-    assert code == 2
-    assert out.startswith("INCONCLUSIVE: pysyncobj 0.3.14 still fails in 1 of 1 run")
-    assert (out.count("with kill faults"), out.count("0 of 0")) == (1, 0)
-
-
 def test_the_report_of_a_run_links_to_its_campaign_and_that_of_another_run_does_not(
     campaign: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -299,26 +288,3 @@ def test_a_journal_cannot_lead_the_report_out_of_its_campaign(campaign: Path) ->
     (campaign / "away").symlink_to(campaign.parent)
     folders = ["runs/h00001", "..", "away", str(campaign / "runs"), "runs/gone", "\0"]
     assert [kept(campaign, folder) for folder in folders] == ["runs/h00001", "", "", "", "", ""]
-
-
-def test_a_comparison_is_by_system_and_says_where_its_page_is(
-    campaign: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    later = counted_campaign(
-        tmp_path / "nightly" / "2",
-        TARGETS,
-        ("etcd", held("etcd 3.5.0", *6 * [1000.0])),
-        ("old", violating("epoch-decreased")),
-        ("old", held("pysyncobj 0.3.14")),
-        ("new", violating("epoch-decreased", version="0.3.16")),
-    )
-    code, out, _ = command(capsys, "compare", campaign, later)
-    assert (code, out.splitlines()[0]) == (1, "FAILED: 1 new failure in pysyncobj 0.3.16.")
-    page = Path(out.split()[-1])
-    assert page == later / "compared" / "nightly-1" / "report.html"
-    table = page.read_text().partition("<tbody>")[2].partition("</tbody>")[0]
-    assert texts('<th scope="row">.*?</th>', table) == [
-        "pysyncobj 0.3.16",
-        "pysyncobj 0.3.14",
-        "etcd 3.4.23 → etcd 3.5.0",
-    ]

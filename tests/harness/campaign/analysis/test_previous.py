@@ -1,4 +1,4 @@
-"""What changed since the last campaign on a system, and which campaigns `compare` takes by default."""
+"""What changed since the last campaign on a system."""
 
 from __future__ import annotations
 
@@ -17,10 +17,8 @@ from onethrone.harness.campaign.jobs.fast_findings import Suspected
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.outputs import markdown, report, terminal
-from onethrone.harness.campaign.outputs.compare import compare
 from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target
-from tests.support.outputs import command
 from tests.support.paths import RECORDED
 
 GONE = "no new failures, 1 gone (no-leader)."
@@ -66,9 +64,9 @@ def test_one_line_of_every_output_says_what_is_new_gone_or_still_there() -> None
 @pytest.mark.slow
 @pytest.mark.parametrize(("codes", "is_new"), [("two-leaders", False), ("double-vote no-leader", True)])
 def test_a_known_symptom_is_not_new_and_hides_no_new_cause(codes: str, is_new: bool) -> None:
-    earlier, later = campaign(1, "no-leader", "epoch-decreased two-leaders"), campaign(2, codes)
+    campaign(1, "no-leader", "epoch-decreased two-leaders")
+    later = campaign(2, codes)
     assert change(later).startswith("1 new failure") is is_new
-    assert any(failure.change == "new" for failure in compare(earlier, later).failures) is is_new
 
 
 def test_a_failure_is_not_gone_if_only_other_timeouts_were_tested() -> None:
@@ -130,8 +128,6 @@ def test_a_failure_is_gone_only_if_the_faults_of_its_smallest_case_were_tried_of
     assert change(later) == (NOT_SEEN if lacking else GONE)
     report.write(later)
     assert lacking in (later / "report.html").read_text()
-    (failure,) = compare(earlier, later).failures
-    assert (failure.change, failure.missing_tests) == ("not tested enough" if lacking else "gone", lacking)
 
 
 @pytest.mark.parametrize(("is_kept", "expected"), [(True, GONE), (False, NOT_SEEN)])
@@ -155,18 +151,3 @@ def test_campaigns_that_are_damaged_running_empty_or_of_another_system_are_passe
     campaign(5)
     campaign(6, "", target="pysyncobj")
     assert change(campaign(7, "", "", "")) == GONE
-
-
-def test_compare_takes_the_last_two_of_a_system_or_one_and_its_predecessor(capsys: pytest.CaptureFixture[str]) -> None:
-    first, second, other, last = (
-        campaign(1, ""),
-        campaign(2, ""),
-        campaign(3, "", target="pysyncobj"),
-        campaign(4, "lost-write"),
-    )
-    for arguments, code, pair in (((), 1, (second, last)), ((second,), 0, (first, second))):
-        result, out, _ = command(capsys, "compare", *arguments)
-        rows = dict(line.split()[:2] for line in out.splitlines())
-        assert (result, Path(rows["Before"]), Path(rows["After"]), len(rows) <= 5) == (code, *pair, True)
-    result, _, err = command(capsys, "compare", other)
-    assert (result, "no earlier finished campaign" in err) == (254, True)

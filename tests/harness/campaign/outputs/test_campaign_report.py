@@ -13,7 +13,7 @@ from onethrone.checker.conclusions.summary import LongestTimes
 from onethrone.harness.campaign.analysis import results
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
-from onethrone.harness.campaign.outputs import compare, junit, markdown, report, terminal, webhook
+from onethrone.harness.campaign.outputs import junit, markdown, report, terminal, webhook
 from tests.support.campaign_folders import (
     WITH_FAST_VARIANTS,
     campaign_with_fast_variants,
@@ -185,9 +185,6 @@ def test_every_output_of_a_campaign_with_warnings_is_about_the_worst_run(tmp_pat
     assert b'failures="0"' in junit.junit(read).splitlines()[1]
     assert results.read(campaign, {"fail_on": "lost-write"}).verdict.result.startswith("FAILED: etcd 3.4.23 lost 102")
     assert results.read(campaign, {"accept": "all"}).verdict.word == "passed"
-    comparison = compare.compare(counted_campaign(tmp_path / "old", WITH_FAST_VARIANTS[3:], runs[2]), campaign)
-    assert (comparison.valid, comparison.outcome) == (True, "warnings")
-    assert "has a new lost-write warning" in comparison.summary
 
 
 @pytest.mark.parametrize(("cause", "word"), [("cluster", "passed"), ("unknown", "failed")])

@@ -1,0 +1,65 @@
+"""The interface of other machines that execute a campaign's runs in their own labs. A plug-in provides them.
+
+The controller polls all of this several times a second, so no method except `close` may wait for the network.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from onethrone.harness.plan.schema import Plan
+
+
+class JobLost(Exception):
+    """Raised when a remote job has no result, and must run again. The message says why."""
+
+
+class RemoteJob(ABC):
+    """A run on another machine, with the interface of a `ChildProcess`."""
+
+    pid = 0
+    why = ""
+    """Why the job was stopped, if it was."""
+
+    @abstractmethod
+    def poll(self) -> int | None:
+        """Returns the exit code once the job's files are in its local folder, and None until then. Raises JobLost."""
+
+    @abstractmethod
+    def stop(self, why: str) -> None:
+        """Asks the run to heal its hosts and exit."""
+
+    @abstractmethod
+    def kill(self) -> None:
+        """Asks the machine to kill the run, and to check what it recorded."""
+
+
+class RemoteMachine(ABC):
+    """A machine that takes runs."""
+
+    name: str
+    has_room: bool
+    """Whether one more run may start."""
+
+    @abstractmethod
+    def run(self, folder: Path, run: Plan, length_s: float, end_by: float) -> RemoteJob:
+        """Starts a run. The arguments are those of `JobLauncher.run`."""
+
+    @abstractmethod
+    def give_up(self, why: str) -> object:
+        """Abandons all jobs of the machine, which may not respond anymore. They are lost."""
+
+
+class RemoteMachines:
+    """The machines that help with a campaign, as they come and go. This base class has none."""
+
+    def __iter__(self) -> Iterator[RemoteMachine]:
+        return iter(())
+
+    def poll(self, on_change: Callable[[str, str], None]) -> None:
+        """Exchanges messages. Calls `on_change` with a machine's name and its new problem, or "" when it is ready."""
+
+    def close(self) -> None:
+        """Ends all jobs, and disconnects."""
