@@ -20,9 +20,10 @@ from typing import get_args
 
 from onethrone import _old_names
 from onethrone.checker.interface import Category, Guarantee, ViolationType
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.model.results import Severity
 from onethrone.checker.text import synonyms
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 MODULES = (
     "checker.guarantees.unique_leader",

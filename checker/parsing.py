@@ -22,6 +22,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op, Process
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.op_types import CONTROLLER_OPS, SERVER_OPS, check_process
 from onethrone.checker.model.schema import (
     RESERVED_NAMES,
@@ -32,9 +33,7 @@ from onethrone.checker.model.schema import (
     GroupLabel,
     GroupOp,
     InvalidValue,
-    Lead,
     LeaderEvidence,
-    LeaseTerms,
     Members,
     PromotionRefusedOp,
     Reconfigure,
@@ -43,11 +42,10 @@ from onethrone.checker.model.schema import (
     State,
     StatusAnswer,
     Stored,
-    Want,
-    WorkReport,
 )
 from onethrone.checker.model.units import SECONDS_MAX
 from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletOp
+from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
 
 
 def parse_value(op: Op, run: RunOp | None) -> bool:
@@ -176,6 +174,8 @@ def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
     """Converts `value` to the struct `kind`, treating null fields as absent. Raises msgspec.ValidationError."""
     if value is None:
         value = {}
+    if kind is RunOp:
+        return parse_run(value)
     try:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError:
@@ -228,32 +228,10 @@ def _check_ensemble(run: RunOp) -> None:
         raise InvalidValue("two servers in the ensemble have the same sid")
     if run.replication is not None and run.groups is not None:
         raise InvalidValue('replication: a run with a primary cannot have "groups"; test one group at a time')
-    if run.lease is not None:
-        _check_lease(run, run.lease)
-    elif run.candidates:
-        raise InvalidValue(f'ensemble: {run.candidates[0]} is a candidate, but the run op has no "lease"')
-    elif not run.voters:
+    for part in run.run_parts:
+        part.validate(run)
+    if not run.election_model.contenders:
         raise InvalidValue("the ensemble has no participant")
-
-
-def _check_lease(run: RunOp, lease: LeaseTerms) -> None:
-    """Raises InvalidValue if the lease is incomplete, or does not fit the run's hosts and settings."""
-    voters = run.voters
-    if not run.candidates:
-        raise InvalidValue('lease: no host in the ensemble has the role "candidate"')
-    if not run.faults_known:
-        raise InvalidValue('lease: a run with a lease cannot be checked with "faults_known": false')
-    if run.groups is not None:
-        raise InvalidValue('lease: a run with a lease cannot have "groups"')
-    if not lease.duration_s:
-        raise InvalidValue("lease.duration_s must be greater than 0")
-    if bool(voters) == (lease.store == "none"):
-        has = "participants" if voters else "no participant"
-        raise InvalidValue(f"lease.store is {lease.store!r}, but the ensemble has {has}")
-    for host in run.candidates:
-        for used in run.ensemble[host].uses or []:
-            if used not in voters:
-                raise InvalidValue(f"ensemble: {host} uses {used!r}, which is not a participant")
 
 
 def _check_settings(run: RunOp) -> None:

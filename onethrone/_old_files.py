@@ -37,6 +37,15 @@ USER_FILE_KEYS = {
 }
 """The renamed keys of each format that users write."""
 
+_RUN_KEYS: dict[str, tuple[str, object]] = {
+    "lease": ("leases", None),
+    "applications": ("applications", {}),
+    "proxies": ("applications", []),
+    "kubernetes": ("kubernetes", False),
+    "imported": ("incidents", None),
+}
+"""Maps keys of the `run` op to the plug-in that now reads them, and to the value that means "not used"."""
+
 _NAME = re.compile(r"(?<![\w.:@/-])[\w-]+(?=(?:\.\d+)?(?:[\s,]|\Z))")
 """A name in a value such as "kill,pause" or "long-cut.2". It does not match in "host:NAME", "@ID" or "FILE.py".
 """
@@ -105,6 +114,26 @@ def upgrade_saved(text: bytes, file_name: str) -> bytes:
         return json.dumps(document).encode() if renames else text
     except (ValueError, RecursionError):
         return text
+
+
+def plugins_of_run(run: Mapping[str, Any]) -> set[str]:
+    """Returns the plug-ins whose keys the value of a `run` op has. Up to release 0.6, a history did not name them.
+
+    >>> plugins_of_run({"kubernetes": True, "applications": {}})
+    {'kubernetes'}
+    """
+    plugins = {plugin for key, (plugin, unset) in _RUN_KEYS.items() if run.get(key) not in (None, unset)}
+    ensemble = run.get("ensemble")
+    entries = ensemble.values() if isinstance(ensemble, dict) else ()
+    if any(isinstance(entry, dict) and entry.get("role") == "candidate" for entry in entries):
+        plugins.add("leases")
+    if isinstance(replication := run.get("replication"), dict):
+        if replication.get("leader_label") or replication.get("leader_lease"):
+            plugins.add("kubernetes")
+        if run.get("plugins") is None:
+            # Every run with a primary had its settings checked, and could have a client behind a proxy or Sentinels.
+            plugins |= {"applications", "failover_settings"}
+    return plugins
 
 
 def _has_key(text: bytes, key: str) -> bool:

@@ -21,8 +21,10 @@ from typing import TYPE_CHECKING
 from onethrone.extension import Declaration, Loader, Named, Offer
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from types import ModuleType
 
+    from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.declarations.commands import Subcommand
     from onethrone.declarations.plan_keys import PlanKey
     from onethrone.declarations.platforms import PlatformLoaders
@@ -82,6 +84,9 @@ class Plugin(Declaration):
     """Modules or packages that the injector loads on each host (`nemesis.injector.host_code`)."""
 
     # ---- Histories
+
+    history: tuple[Loader[Iterable[HistoryExtension]], ...] = ()
+    """Keys of the `run` op, ops, facts, uncertainties, gap rules and recovery rules (`checker.model.extensions`)."""
 
     # ---- Verdicts
 

@@ -15,7 +15,6 @@ from onethrone.checker.facts import cpu
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.results import Reason, Result, Valid, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.schema import UNSORTED_REPORTS, End, RunOp
 from onethrone.checker.model.units import Seconds
@@ -26,6 +25,7 @@ from onethrone.checker.violations import dns_outages
 from onethrone.checker.violations.impact import ImpactSentence, describe_causes, impact_of, worst_first
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""

@@ -41,8 +41,6 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.schema import Lookups, LookupTimes, RunOp
 from onethrone.checker.text.plural import join_with_and, plural
 
-BACKOFF_MAX_NS: Final = 120 * 10**9
-"""The longest time between two retries, in both TCP (TCP_RTO_MAX) and gRPC."""
 NAMED_MAX: Final = 3
 """Maximum number of DNS names, and of faults, that one message lists."""
 
@@ -114,7 +112,7 @@ def _answers(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
     stated: list[Lookups] = [op.value.lookups for op in fault.ops if op.value.lookups and op.value.step != "stop"]
     lookups = max(reversed(stated), key=lambda one: bool(one.names), default=None)
     for since, until in union(wrong.values()):
-        backoff_ns = min(until - since, BACKOFF_MAX_NS) if run.lease else 0
+        backoff_ns = min(until - since, run.election_model.dns_backoff_ns)
         over = min(FOREVER, until + allowance_ns(lookups, run.lookup_times) + backoff_ns)
         yield DnsFaultTime(fault, asks, lookups, since, until, over)
 

@@ -1,16 +1,12 @@
-"""Defines the two kinds of election, and the wording that messages use for each (docs/checking.md, "Leases").
+"""Describes how a run's leader is chosen: the wording for messages, and what the checker needs to know.
 
-Either the servers elect a leader among themselves, or candidates compete for a lease. With a lease, the voting servers
-only provide the lock service, and a candidate shows that it is the leader by printing ACT lines.
+By default, the servers elect a leader among themselves. A plug-in can replace that (`RunPart.election_model`).
 
-1.  A system's profile determines the kind, and the `run` op records it. Every class that describes a run has it as the
-    attribute `election`: `Profile`, `RunOp`, `Timeline` and `Verdict`.
-2.  Code that is shared by both kinds takes its wording from here, instead of testing which kind it has.
-3.  Logic that differs is kept separate: `harness.runs.elections` for running a test, and `checker.guarantees` and
-    `plugins.leases.checker` for checking it.
+Every class that describes a run has its `ElectionKind` as the attribute `election`: `Profile`, `RunOp`, `Timeline` and
+`Verdict`. Shared code takes its wording from there, instead of testing which kind it has:
 
->>> [f"waiting for a first {kind.evidence}" for kind in (AMONG_SERVERS, THROUGH_LEASE)]
-['waiting for a first leader', 'waiting for a first ACT line']
+>>> f"waiting for a first {AMONG_SERVERS.evidence}"
+'waiting for a first leader'
 """
 
 from __future__ import annotations
@@ -24,8 +20,9 @@ class ElectionKind:
     """A way of choosing a leader, with the words that messages use for it.
 
     Attributes:
-        name: "servers" or "lease".
-        host: The noun for any host of a run. With a lease, not all hosts are servers.
+        name: A short identifier, such as "servers".
+        failover_guarantee: The guarantee that checks failovers. Its statistics have their number, as "failovers".
+        host: The noun for any host of a run, which need not be a server.
         contender: The noun for a host that may become the leader.
         server_title: What to call the leader of the servers. `{leader}` stands for the system's own word.
         evidence: The noun for what shows that there is a leader, as in "waiting for a first leader".
@@ -38,6 +35,7 @@ class ElectionKind:
     """
 
     name: str
+    failover_guarantee: str
     host: str
     contender: str
     server_title: str
@@ -51,6 +49,7 @@ class ElectionKind:
 
 AMONG_SERVERS = ElectionKind(
     name="servers",
+    failover_guarantee="convergence",
     host="server",
     contender="server",
     server_title="{leader}",
@@ -71,20 +70,30 @@ AMONG_SERVERS = ElectionKind(
     },
 )
 
-THROUGH_LEASE = ElectionKind(
-    name="lease",
-    host="host",
-    contender="candidate",
-    server_title="lock service's {leader}",
-    evidence="ACT line",
-    changes="failovers",
-    usual_targets=("working", "waiting"),
-    unsettled="the lock service is still unavailable or no candidate is working as leader",
-    phases={
-        **AMONG_SERVERS.phases,
-        "storm": "fault phase: faults hit the candidates and the lock service",
-        "majority": "partial recovery: some hosts stay faulty, and one candidate must work as leader",
-        "everyone": "full recovery: all faults are healed, and one candidate must work as leader",
-    },
-    held={"bound": " (it stayed active until the wait timed out)"},
-)
+
+@dataclass(frozen=True, kw_only=True)
+class ElectionModel:
+    """What the checker needs to know about one run's election. `RunOp.election_model` returns it.
+
+    Attributes:
+        kind: The kind of election, with its wording.
+        contenders: The hosts that may become the leader at the start, in the order of their sids.
+        outside_contenders: The contenders that are not servers, but clients of the voting servers. The plug-in that
+            brings them works out what a fault on their links does.
+        failover_deadline_ns: The deadline for a failover.
+        has_deadline: False if that deadline is only a guess, so that no failover counts as checked.
+        detection_ns: The shortest silence that can make a server or a contender give up on a peer.
+        clock_readers: The hosts whose wall clocks can affect the election. Other hosts use only monotonic clocks.
+        dns_backoff_ns: The longest that a contender may back off after DNS lookups have failed.
+        needs_epochs: Whether `unique-leader` tells the servers' leaders apart by their epochs.
+    """
+
+    kind: ElectionKind
+    contenders: tuple[str, ...]
+    outside_contenders: tuple[str, ...] = ()
+    failover_deadline_ns: int
+    has_deadline: bool = True
+    detection_ns: int
+    clock_readers: tuple[str, ...] = ()
+    dns_backoff_ns: int = 0
+    needs_epochs: bool = False

@@ -16,7 +16,6 @@ from onethrone.checker.model.schema import (
     Healed,
     HealthOp,
     InvalidValue,
-    Lead,
     Members,
     Phase,
     Reconfigure,
@@ -31,10 +30,9 @@ from onethrone.checker.model.schema import (
     Stopped,
     Stored,
     VotersOp,
-    Want,
-    WorkReport,
 )
 from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletOp
+from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
 
 CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "run": RunOp,

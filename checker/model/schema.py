@@ -7,19 +7,23 @@ from __future__ import annotations
 
 import re
 import signal
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
 
-from onethrone import _old_names
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind, ElectionModel
 from onethrone.checker.model.levels import NO_POLICY, WarningPolicy
 from onethrone.checker.model.quorums import Quorum
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.model.units import SECONDS_MAX, Seconds
 from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.text.vocabulary import RAFT, ZAB, Vocabulary
-from onethrone.plugins.incidents.imported import Imported
+from onethrone.extension import NO_PARTS, Parts
+
+if TYPE_CHECKING:
+    from onethrone.plugins.applications.checker.run_part import ApplicationEntry
+    from onethrone.plugins.incidents.imported import Imported
+    from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 SCHEMA = 1
 """The version of the history format."""
@@ -160,63 +164,6 @@ class FastDeadlines(msgspec.Struct, frozen=True):
         )
 
 
-class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The lease that a run's candidates compete for (docs/checking.md, "Leases").
-
-    The run's participants are the servers of its lock service.
-    """
-
-    store: str
-    """The name of the lock service's system, or "none" if the candidates only talk to each other."""
-    duration_s: Seconds
-    failover_deadline_s: Seconds = msgspec.field(name="takeover_s")
-    """The deadline of the `failover` guarantee."""
-    grace_s: Seconds
-    """How long a candidate may keep working as leader after a pause that cost it the lease."""
-    tolerance_s: Seconds = 0.0
-    """The longest overlap of two leaders that is not a violation."""
-    strict: bool = False
-    """Whether an overlap is a violation even if no lease could have prevented it."""
-    assumed: bool = False
-    """Whether `duration_s` is a default, because the user did not state it."""
-    probed: bool = False
-    """Whether work reports come from a probe. The work that a probe sees may outlive the candidate's process."""
-    volatile: bool = False
-    """Whether the lock service forgets its locks when one of its servers restarts."""
-    is_deadline_stated: bool = msgspec.field(default=False, name="takeover_stated")
-    """Whether the user set `failover_deadline_s`, so that it applies even if `duration_s` is assumed."""
-
-    @property
-    def duration_ns(self) -> int:
-        """`duration_s` in nanoseconds."""
-        return round(self.duration_s * 1e9)
-
-    @property
-    def failover_deadline_ns(self) -> int:
-        """`failover_deadline_s` in nanoseconds."""
-        return round(self.failover_deadline_s * 1e9)
-
-    @property
-    def grace_ns(self) -> int:
-        """`grace_s` in nanoseconds."""
-        return round(self.grace_s * 1e9)
-
-    @property
-    def tail_ns(self) -> int:
-        """The longest time for which a correct candidate may keep working after it has lost the lease."""
-        return max(self.duration_ns, self.grace_ns)
-
-    @property
-    def tolerance_ns(self) -> int:
-        """`tolerance_s` in nanoseconds."""
-        return round(self.tolerance_s * 1e9)
-
-    @property
-    def pace_ns(self) -> int:
-        """The longest gap between two work reports that still counts as continuous work."""
-        return min(self.duration_ns // 4, 10**9)
-
-
 class RecordedReplication(Replication, frozen=True):
     """`Replication` as the history stores it, with the key that histories have always had for `coordinators`."""
 
@@ -244,41 +191,29 @@ class KnownLimit(
     """The affected port, or None for a fault that affects all ports."""
 
 
-def ruled_out(names: tuple[str, ...]) -> tuple[str, ...]:
-    """Returns the values of an application's `rules_out` in their current spelling, or raises ValueError."""
-    current = tuple(_old_names.RULED_OUT.get(name, name) for name in names)
-    for name in current:
-        if name not in ("lost-write", "duplicate-write"):
-            raise ValueError(f'rules_out can have "lost-write" and "duplicate-write", but not {name!r}')
-    return current
+class RunPart(msgspec.Struct, frozen=True):
+    """A plug-in's keys in the `run` op. Subclass it with one field for each key, and declare it with `RunKeys`.
 
+    The plug-in reads it back with `run.parts.get(ITS_CLASS)`. Overriding the methods is optional.
+    """
 
-class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One of the user's applications, whose requests are in the history (`plugins.applications.checker.requests`)."""
+    def validate(self, run: RunOp) -> None:
+        """Raises InvalidValue if these keys contradict the rest of the `run` op."""
 
-    kind: Literal["http", "program"]
-    """An HTTP service gets requests at an even rate. A program gets its next request once it has answered."""
-    host: str
-    """The host that the application runs on."""
-    lists: bool = False
-    """Whether it can list its values, so that lost and duplicate writes are counted."""
-    timeout_s: Seconds | None = None
-    """How long a request may take. None if Onethrone waits as long as it takes."""
-    max_downtime_s: Seconds | None = None
-    """The longest downtime that the user accepts for one failover."""
-    rules_out: tuple[str, ...] = ()
-    """The findings that fail the run instead of being warnings."""
-    behind_service: bool = False
-    """Whether it runs in the user's own pods, behind a Kubernetes Service. `host` then only sends the requests, and
-    says nothing about which servers the application can reach."""
+    def election_model(self, run: RunOp) -> ElectionModel | None:
+        """Returns the election that the run tests in place of the one among its servers, or None."""
+        return None
 
-    def __post_init__(self) -> None:
-        """Checks `rules_out`, and updates the spelling of older histories."""
-        msgspec.structs.force_setattr(self, "rules_out", ruled_out(self.rules_out))
+    def at_fast_deadlines(self, fast: FastDeadlines) -> Self:
+        """Returns this part with the deadlines that follow from the run's shortened timeouts."""
+        return self
 
 
 class RunOp(msgspec.Struct):
-    """The value of `run`, the first op: the cluster, its settings and its deadlines (docs/history.md, "run")."""
+    """The value of `run`, the first op: the cluster, its settings and its deadlines (docs/history.md, "run").
+
+    Decode it only with `checker.model.extensions.parse_run`, which fills in `plugins` and `parts`.
+    """
 
     ensemble: dict[str, ServerEntry]
     settings: EnsembleSettings
@@ -363,12 +298,8 @@ class RunOp(msgspec.Struct):
     """The hosts with the role `service`. The file lists them in `ensemble`, and parsing moves them here."""
     vocabulary: Vocabulary | None = None
     """The system's own words, if it states any. Read `words` instead, which applies the default."""
-    lease: LeaseTerms | None = None
-    """None unless candidates compete for a lease."""
     replication: RecordedReplication | None = None
     """None unless the members are a primary and its replicas, whose failover is decided by coordinators."""
-    libraries: dict[str, str] = {}
-    """The candidates' programs and packages, each with its release or "". The checkers do not use it."""
     custom_guarantees: dict[Annotated[str, msgspec.Meta(pattern=r"\A[\w-]{1,200}\Z")], str] = msgspec.field(
         name="promises", default_factory=dict
     )
@@ -377,18 +308,14 @@ class RunOp(msgspec.Struct):
     """The location of the user's client class, if it replaced the built-in clients."""
     writes: list[str] | None = None
     """The names of that workload's write operations. None means the usual names (`checker.facts.clients`)."""
-    applications: dict[str, ApplicationEntry] = {}
-    """The user's applications, by name."""
-    proxies: list[str] = []
-    """The services between the applications and the members, by host. Empty in a run without applications."""
-    kubernetes: bool = False
-    """Whether the hosts are pods, which only the kubelet can restart (`plugins.kubernetes.checker.kubelet`)."""
     simulated: bool = False
     """Whether the simulator wrote the history. Its background noise, such as connection resets, is not recorded."""
     faults_known: bool = True
     """False if faults may have been active that are not in the history. Few guarantees can then be checked."""
-    imported: Imported | None = None
-    """None unless the history was made from logs."""
+    plugins: tuple[str, ...] = ()
+    """The plug-ins that are needed to check the history. No other plug-in affects its verdict or its report."""
+    parts: Parts = NO_PARTS
+    """The keys that belong to those plug-ins, as one `RunPart` each."""
     schema: int = SCHEMA
 
     def __post_init__(self) -> None:
@@ -399,9 +326,78 @@ class RunOp(msgspec.Struct):
         self.ensemble = {host: entry for host, entry in self.ensemble.items() if entry.role != "service"}
 
     @property
+    def lease(self) -> LeaseTerms | None:
+        """Deprecated: use `lease_terms`."""
+        from onethrone.plugins.leases.checker.run_part import lease_terms
+
+        return lease_terms(self)
+
+    @property
+    def libraries(self) -> dict[str, str]:
+        """Deprecated: use `libraries_of`."""
+        from onethrone.plugins.leases.checker.run_part import libraries_of
+
+        return libraries_of(self)
+
+    @property
+    def applications(self) -> dict[str, ApplicationEntry]:
+        """Deprecated: use `applications_of`."""
+        from onethrone.plugins.applications.checker.run_part import applications_of
+
+        return applications_of(self)
+
+    @property
+    def proxies(self) -> list[str]:
+        """Deprecated: use `proxies_of`."""
+        from onethrone.plugins.applications.checker.run_part import proxies_of
+
+        return proxies_of(self)
+
+    @property
+    def application_services(self) -> list[str]:
+        """Deprecated: use `application_services`."""
+        from onethrone.plugins.applications.checker.run_part import application_services
+
+        return application_services(self)
+
+    @property
+    def kubernetes(self) -> bool:
+        """Deprecated: use `is_on_kubernetes`."""
+        from onethrone.plugins.kubernetes.checker.run_part import is_on_kubernetes
+
+        return is_on_kubernetes(self)
+
+    @property
+    def imported(self) -> Imported | None:
+        """Deprecated: use `imported_of`."""
+        from onethrone.plugins.incidents.imported import imported_of
+
+        return imported_of(self)
+
+    @property
+    def run_parts(self) -> list[RunPart]:
+        """The plug-ins' parts, in the order of the plug-ins."""
+        return [part for part in self.parts if isinstance(part, RunPart)]
+
+    @property
     def election(self) -> ElectionKind:
         """How the run's leader is chosen."""
-        return AMONG_SERVERS if self.lease is None else THROUGH_LEASE
+        return self.election_model.kind if self.parts else AMONG_SERVERS
+
+    @property
+    def election_model(self) -> ElectionModel:
+        """Who may become the leader, and how soon. The servers elect it, unless a plug-in says otherwise."""
+        for part in self.run_parts:
+            if model := part.election_model(self):
+                return model
+        return ElectionModel(
+            kind=AMONG_SERVERS,
+            contenders=tuple(self.voters),
+            failover_deadline_ns=self.convergence_ns,
+            has_deadline="convergence" not in self.unchecked,
+            detection_ns=self.detection_ns,
+            needs_epochs=self.replication is None,
+        )
 
     @property
     def cluster_under_test(self) -> str:
@@ -504,20 +500,6 @@ class RunOp(msgspec.Struct):
         return sorted([*services, *(host for host in self.ensemble if host in names)], key=self.sid)
 
     @property
-    def application_services(self) -> list[str]:
-        """The hosts of the applications and of the services that they use, except for proxies and the cluster's own."""
-        found = {one.host for one in self.applications.values() if not one.behind_service}
-        users = {
-            host: set(service.used_by or ())
-            for host, service in self.services.items()
-            if host not in (*self.proxies, *self.coordinators)
-            and self.ensemble.keys().isdisjoint(service.used_by or ())
-        }
-        while more := {host for host in users if users[host] & found} - found:
-            found |= more
-        return [host for host in self.services if host in found]
-
-    @property
     def coordinators_needed(self) -> int:
         """How many coordinators must agree on a failover."""
         return max(len(self.coordinators) // 2 + 1, self.replication.quorum if self.replication else 0)
@@ -526,11 +508,10 @@ class RunOp(msgspec.Struct):
         """Returns the run with the deadlines for its shortened timeouts, if it has any, as its normal deadlines."""
         if (fast := self.fast_deadlines) is None:
             return self
-        replace, lease = msgspec.structs.replace, self.lease
+        replace = msgspec.structs.replace
         deadlines = replace(self.deadlines, convergence_s=fast.convergence_s, stepping_down_s=fast.stepping_down_s)
-        if lease is not None and fast.failover_deadline_s is not None:
-            lease = replace(lease, failover_deadline_s=fast.failover_deadline_s)
-        return replace(self, deadlines=deadlines, lease=lease, speedup=1, fast_deadlines=None)
+        parts = Parts(*(part.at_fast_deadlines(fast) for part in self.run_parts))
+        return replace(self, deadlines=deadlines, parts=parts, speedup=1, fast_deadlines=None)
 
     def for_group(self, group: str) -> RunOp:
         """Returns the run as one group sees it: its members vote by majority, and all other servers are observers.
@@ -705,37 +686,6 @@ class StatusAnswer(msgspec.Struct):
     leader: int | None = None
     epoch: Count | None = None
     group: str | None = None
-
-
-Duration = Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
-"""A length of time in nanoseconds."""
-
-
-class WorkReport(msgspec.Struct, gc=False):
-    """The value of `act`: a candidate did the leader's work once, at most `window_ns` before the op's time.
-
-    The op's `time_error` widens that window on both sides.
-    """
-
-    window_ns: Duration = 0
-    token: int | None = None
-    """The fencing token that the candidate used."""
-    folded: Count = 0
-    """How many ACT lines since the host's previous `act` op were collapsed into this op. All have the same token."""
-    gap_ns: Duration = 0
-    """The longest window of any collapsed line. The candidate worked at least once in any period twice as long."""
-
-
-class Lead(msgspec.Struct, gc=False):
-    """The value of `lead`: a candidate begins a new leadership."""
-
-    token: int | None = None
-
-
-class Want(msgspec.Struct, gc=False):
-    """The value of `want`: a candidate begins to compete, at most `window_ns` before the op's time."""
-
-    window_ns: Duration = 0
 
 
 class Started(msgspec.Struct):

@@ -10,6 +10,7 @@ import msgspec
 from onethrone.checker.facts.dns import allowance_ns
 from onethrone.checker.live.watch import longest_clock_ns
 from onethrone.checker.model import schema
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.text import synonyms
 from onethrone.harness import Message, Option, UsageError
@@ -25,7 +26,7 @@ from onethrone.nemesis.script import SETTLE_S, ApplicationRoute, Context, Primar
 
 def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]) -> Context:
     """Returns the facts about the cluster that the schedule generator needs. `run` is the value of the `run` op."""
-    run_op = msgspec.convert(run, schema.RunOp)
+    run_op = parse_run(run)
     coordinators, replication = run_op.coordinators, run_op.replication
     are_members = not run_op.ensemble.keys().isdisjoint(coordinators)
     return Context(
@@ -92,7 +93,7 @@ def generate(
 
     See `nemesis.generator.generate` for the other arguments. Raises ScheduleError.
     """
-    run_op = msgspec.convert(run, schema.RunOp)
+    run_op = parse_run(run)
     tolerated = run_op.quorums().tolerated_failures()
     if run_op.groups is not None:
         tolerated = min(tolerated, 1)  # any three servers may come to form a group, and it has to recover too
@@ -141,7 +142,7 @@ def recovery_phase_s(run: Mapping[str, Any]) -> float:
 
     A run with shortened timeouts reserves time only for its shortened deadlines, and takes longer if it misses one.
     """
-    return round(longest_clock_ns(msgspec.convert(run, schema.RunOp).at_fast_deadlines()) / 1e9, 3)
+    return round(longest_clock_ns(parse_run(run).at_fast_deadlines()) / 1e9, 3)
 
 
 def with_recorded_times(schedule: Schedule, where: str) -> Schedule:

@@ -24,7 +24,6 @@ from pathlib import Path
 from onethrone.checker.analysis import failover_cost
 from onethrone.checker.conclusions import summary
 from onethrone.checker.conclusions.insufficient_testing import NO_FAULT, NO_LEADER_EVER
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.ledger import LOST_WRITE, OWN_CLIENTS, WriteCounts
 from onethrone.checker.model.results import NOT_TESTED, format_duration
 from onethrone.checker.model.schema import OUT_OF_TIME
@@ -42,6 +41,7 @@ from onethrone.harness.util.terminal.printing import colored, with_rows
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import SCENARIOS, Among
 from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names. Lost writes are always named."""

@@ -14,7 +14,6 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.model import ledger
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.results import ViolationRecord, format_duration
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import by_badness
@@ -23,6 +22,7 @@ from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, mark_of, noun_of, span_of
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 
 class KeyFigure(NamedTuple):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.wording import describe_cluster
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.formatting import visible
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 _QUIETER = "Use a less busy machine, or fewer servers."
 _LONGER = "Run the test for longer."

@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable, Iterator
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.model.schema import GroupOp, RunOp
+from onethrone.checker.model.extensions import parse_run
+from onethrone.checker.model.schema import GroupOp
 
 
 def of_measured_group(ops: Iterable[Op]) -> Iterable[Op]:
@@ -33,7 +34,7 @@ def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterato
     for op in ops:
         value = op.value
         if op.process == "controller" and op.f == "run":
-            msgspec.convert(value, RunOp)
+            parse_run(value)
             ensemble = {
                 host: server
                 if server.get("role") in ("spare", "service")

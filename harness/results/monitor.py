@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from onethrone.checker.history import Op, OpType
-from onethrone.checker.model.schema import LeaseTerms, Members, Reconfigure
+from onethrone.checker.model.schema import Members, Reconfigure
 from onethrone.harness import HarnessError
 from onethrone.harness.results.log_index import LogBatch
 from onethrone.harness.results.members import CurrentMembers
@@ -33,6 +33,7 @@ from onethrone.harness.results.timeline.transitions import ServerTransition, tra
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.checker.watch import OngoingLeadership
 from onethrone.plugins.leases.runs.working_candidates import WorkingCandidates
 

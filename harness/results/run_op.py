@@ -5,19 +5,21 @@ Its value is built from the system's profile, both for runs on hosts and for sim
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.model.schema import LIMITS, RecordedReplication, RunOp
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
+from onethrone.extension import ExtensionPoint, installed
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.results.timeline.transitions import typed
 from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
 
 SCHEMA = 1
@@ -128,6 +130,17 @@ def run_value(
     }
 
 
+def with_plugins(value: dict[str, Any], plugins: Iterable[str]) -> dict[str, Any]:
+    """Completes the value of a `run` op with those of the run's plug-ins that are needed to check and show it."""
+    points = [ExtensionPoint[object](field) for field in ("history", "checks", "fault_types", "report")]
+    needed = {name for name in plugins if any(point.of([name]) for point in points)}
+    # A run gets the same checks as an older history with its keys, as far as they are installed. If none is, the empty
+    # list keeps the reader from asking for them.
+    implied = _old_files.plugins_of_run(value)
+    needed |= {name for name in implied if name in installed()}
+    return value | {"plugins": sorted(needed)} if needed or implied else value
+
+
 def _specs_by_deadline(profile: Profile) -> dict[str, GuaranteeSpec]:
     """Maps each required deadline's key to the GuaranteeSpec that declares it. Raises UsageError if one is missing."""
     keys = guarantees_with_deadline()
@@ -200,7 +213,7 @@ def system_under_test(folder: Path) -> SystemUnderTest | None:
 def run_of(path: Path) -> RunOp | None:
     """Returns the parsed `run` op of a history file or run folder, or None if it cannot be read."""
     try:
-        return typed(fields_of(path), RunOp)
+        return parse_run(fields_of(path))
     except msgspec.ValidationError:
         return None
 

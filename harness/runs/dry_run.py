@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.text.plural import plural
 from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.lab import PROVISIONER
@@ -300,7 +300,7 @@ def _describe_delays(plan: Plan, system: System, ensemble: Ensemble, schedule: S
         return
     yield "The run can take longer, because it waits for the cluster to start and to recover."
     if plan.applications:
-        run_op = msgspec.convert(run_schedule.run_op_value(plan, system, ensemble), RunOp)
+        run_op = parse_run(run_schedule.run_op_value(plan, system, ensemble))
         yield f"An application that hangs can add about {longest_proof_ns(run_op) / 60e9:.0f} min each time."
 
 

@@ -44,6 +44,7 @@ import msgspec
 
 from onethrone.checker.analysis.failovers import why_no_deadline
 from onethrone.checker.conclusions.summary import Untestable
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.results import Valid
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
@@ -495,7 +496,7 @@ class _Run:
         self.folder.begin()
         self.progress.log(f"saving this run in {self.folder.path}")
         first_op = recorder.note("controller", "info", "run", self._run_op_value(setup))
-        run_op = msgspec.convert(first_op.value, RunOp)
+        run_op = parse_run(first_op.value)
         _announce_run(run_op, self.progress)
         if not (run_op.applications or self.live) and (hint := application_hint(setup.system, self.host_names)):
             self.progress.announce(hint)

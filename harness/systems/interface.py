@@ -38,7 +38,7 @@ import msgspec
 
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.model.replication import Replication
-from onethrone.checker.model.schema import KnownLimit, LeaseTerms, LookupTimes, Members
+from onethrone.checker.model.schema import KnownLimit, LookupTimes, Members
 from onethrone.checker.text import synonyms
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.extension import NO_PARTS, Parts
@@ -48,6 +48,7 @@ from onethrone.harness.systems.reports import LogParser, ReportedError, StateRep
 from onethrone.harness.workloads.interface import Application, Clients, Connect
 from onethrone.plugins.images import container_on_host
 from onethrone.plugins.images.containers import Condition, Container, HealthCheck
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
 """The type for a port number in `SystemSettings`. A plan with a value outside 1 to 65535 is rejected."""

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.checker.model.extensions import HistoryExtension
 
 
 def _plan_part() -> type:
@@ -30,8 +35,16 @@ _TRUST = KeyTrust(
     },
 )
 
+
+def _history() -> tuple[HistoryExtension, ...]:
+    from onethrone.plugins.applications.checker.history import EXTENSIONS
+
+    return EXTENSIONS
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
     plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
+    history=(_history,),
 )

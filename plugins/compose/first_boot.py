@@ -39,7 +39,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.extensions import parse_run
 from onethrone.harness import HarnessError, UsageError, joined
 from onethrone.harness.plan import original_system
 from onethrone.harness.plan.hosts import HostsPlan
@@ -612,9 +612,7 @@ def _deployed(plan: Plan, results: Path, work: Work) -> Iterator[_Lab]:
         installed = programs.installed(cluster.remotes, cluster.privilege, whole, plan.hosts.directory, progress)
         cluster = dataclasses.replace(cluster, capabilities={}, programs=stack.enter_context(installed))
         recorder = stack.enter_context(contextlib.closing(Recorder(folder / "history.jsonl")))
-        run = msgspec.convert(
-            recorder.note("controller", "info", "run", run_value("", 0, system, ensemble)).value, RunOp
-        )
+        run = parse_run(recorder.note("controller", "info", "run", run_value("", 0, system, ensemble)).value)
         monitor = ClusterMonitor(recorder, cluster.servers, (), progress)
         deployment = stack.enter_context(Deployment(plan, cluster, system, directory, run, monitor))
         specs = {host: whole.server(host) for host in cluster.remotes}

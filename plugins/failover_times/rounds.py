@@ -54,7 +54,6 @@ from onethrone.checker.analysis import run_stats
 from onethrone.checker.facts import cpu
 from onethrone.checker.history import HistoryError, Op, ordered, read
 from onethrone.checker.model.results import seconds
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.checker.verdict import check
 from onethrone.harness.report.changes.elections import elections_of
 from onethrone.harness.report.changes.record import LeaderChange
@@ -63,6 +62,7 @@ from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.nemesis.fault_types.members import ReplaceMember
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
 
 QUIET_NS = 1_000_000_000

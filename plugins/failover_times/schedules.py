@@ -24,7 +24,6 @@ from itertools import chain
 
 import msgspec
 
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.harness import UsageError
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
@@ -37,6 +36,7 @@ from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import APPLICATION
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 ROUNDS_PER_RUN = 20
 """Maximum number of rounds in one run.  They take two to three minutes, which limits the cost of a failed run."""

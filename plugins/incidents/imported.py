@@ -11,6 +11,8 @@ from typing import Annotated, Literal
 import msgspec
 
 from onethrone.checker.history.op import Time
+from onethrone.checker.model.extensions import RunKeys
+from onethrone.checker.model.schema import RunOp, RunPart
 
 
 class ImportedFile(msgspec.Struct):
@@ -88,3 +90,18 @@ class Imported(msgspec.Struct):
     """What the importer had to assume, as complete sentences."""
     has_quorum: bool = True
     """False if a leader needs no followers, like the holder of a lock."""
+
+
+class ImportedRunPart(RunPart, frozen=True):
+    """The keys of the `run` op that describe an imported history."""
+
+    imported: Imported | None = None
+
+
+def imported_of(run: RunOp) -> Imported | None:
+    """Returns where the history came from, or None if it was not made from logs."""
+    part = run.parts.get(ImportedRunPart)
+    return part.imported if part else None
+
+
+EXTENSIONS = (RunKeys(ImportedRunPart),)

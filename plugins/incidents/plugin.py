@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from onethrone.declarations.commands import Subcommand
 from onethrone.extension import Offer
 from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.checker.model.extensions import HistoryExtension
 
 
 def _command() -> object:
@@ -19,6 +24,12 @@ def _import_logs() -> object:
     return import_logs
 
 
+def _history() -> tuple[HistoryExtension, ...]:
+    from onethrone.plugins.incidents.imported import EXTENSIONS
+
+    return EXTENSIONS
+
+
 PLUGIN = Plugin(
     name="incidents",
     summary="Turns the logs of a real incident into a run.",
@@ -28,4 +39,5 @@ PLUGIN = Plugin(
         ),
     ),
     offers=(Offer("onethrone", "import_logs", _import_logs),),
+    history=(_history,),
 )

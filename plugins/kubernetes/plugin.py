@@ -11,6 +11,7 @@ from onethrone.declarations.systems import SystemLoader, Unlisted
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
+    from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.systems.interface import System
 
@@ -63,6 +64,13 @@ _TRUST = KeyTrust(
     ),
 )
 
+
+def _history() -> tuple[HistoryExtension, ...]:
+    from onethrone.plugins.kubernetes.checker.history import EXTENSIONS
+
+    return EXTENSIONS
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -70,4 +78,5 @@ PLUGIN = Plugin(
     system_loaders=(SystemLoader(noun="Kubernetes manifest", refuse=_refuse_as_system),),
     platforms=(PlatformLoaders(_traits, object),),
     plan_keys=(PlanKey("kubernetes", _plan_part, in_campaign="campaign", trust=_TRUST),),
+    history=(_history,),
 )

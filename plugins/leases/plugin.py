@@ -9,6 +9,7 @@ from onethrone.declarations.systems import SystemLoader
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
+    from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.systems.interface import System
 
 
@@ -16,6 +17,12 @@ def _system_from(path: Path) -> type[System]:
     from onethrone.plugins.leases.systems.system import load_class
 
     return load_class(path)
+
+
+def _history() -> tuple[HistoryExtension, ...]:
+    from onethrone.plugins.leases.checker.history import EXTENSIONS
+
+    return EXTENSIONS
 
 
 PLUGIN = Plugin(
@@ -33,4 +40,5 @@ PLUGIN = Plugin(
             ),
         ),
     ),
+    history=(_history,),
 )

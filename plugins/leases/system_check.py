@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from onethrone.checker.history import Op
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.runs.run import RunOutcome
 from onethrone.harness.systems.interface import Profile
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.runs.first_work import NoWorkReported
 from onethrone.plugins.system_files.system_check import smoke_run
 from onethrone.plugins.system_files.system_check.findings import Finding

@@ -32,8 +32,9 @@ import msgspec
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
-from onethrone.checker.model.schema import LeaseTerms, WorkReport
 from onethrone.plugins.leases.checker import leaderships as checker
+from onethrone.plugins.leases.checker.ops import WorkReport
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 SILENCE_NS = checker.SILENCE_NS
 FOLDED_NS = 35_000_000_000

@@ -14,6 +14,8 @@ from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
 from onethrone.checker.model import op_types, schema
 from onethrone.checker.verdict import check
+from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 PAGES = {name: (Path(__file__).parents[2] / "docs" / name).read_text() for name in ("history.md", "checking.md")}
 PAGE = "".join(PAGES.values())
@@ -59,11 +61,11 @@ def test_the_example_of_the_docs_does_not_pass_by_luck(tmp_path: Path) -> None:
         schema.FaultOp,
         schema.Stream,
         schema.End,
-        schema.LeaseTerms,
+        LeaseTerms,
         schema.RecordedReplication,
-        schema.WorkReport,
-        schema.Lead,
-        schema.Want,
+        WorkReport,
+        Lead,
+        Want,
     ],
 )
 def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Struct]) -> None:

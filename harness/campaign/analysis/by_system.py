@@ -20,7 +20,6 @@ from onethrone.checker import catalog
 from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE
 from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.ledger import LOST_WRITE
 from onethrone.checker.model.results import Severity
 from onethrone.checker.model.wording import describe_cluster
@@ -34,6 +33,7 @@ from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
 from onethrone.harness.plan import warning_policy
 from onethrone.harness.systems.notation import FILE
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 _WORDS = ("failed", "inconclusive", "expected", "passed")
 

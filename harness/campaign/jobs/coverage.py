@@ -40,13 +40,14 @@ from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.loading import load_readable
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE, ElectionKind
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.targets import TARGETS
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
 
 BINS_PER_DECADE = 20

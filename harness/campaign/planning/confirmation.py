@@ -14,10 +14,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.harness.reproduce.shrink_on_hosts.suspects import bursts, condensed
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 
 def shortened(schedule: Schedule, last_fault: str, available_s: float, lease: LeaseTerms | None) -> Schedule:

@@ -13,7 +13,7 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.conclusions.summary import Untestable
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
@@ -25,6 +25,7 @@ from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import registry
 from onethrone.harness.util.formats import durations
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 
 class TargetForecast(msgspec.Struct, frozen=True):

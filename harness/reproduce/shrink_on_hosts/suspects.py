@@ -26,13 +26,13 @@ from msgspec.structs import replace
 
 from onethrone.checker import history
 from onethrone.checker.model.results import ViolationRecord
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.reproduce.shrink.passes import replaced
 from onethrone.harness.runs.series import goals
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 GAP_S = 1.0
 """The maximum idle time between the faults of a condensed schedule, and the minimum length of a recovery phase."""

@@ -48,6 +48,7 @@ from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.history import Op, OpType, ordered
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.membership import Membership
 from onethrone.checker.model.schema import (
     End,
@@ -55,8 +56,6 @@ from onethrone.checker.model.schema import (
     GroupLabel,
     GroupOp,
     HealthOp,
-    Lead,
-    LeaseTerms,
     Members,
     Phase,
     Reconfigure,
@@ -64,14 +63,14 @@ from onethrone.checker.model.schema import (
     ServiceEvent,
     Started,
     Stopped,
-    Want,
-    WorkReport,
 )
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.harness.results.timeline.leaders import LeaderEvent, Leaders, Leadership, LeadershipStart
 from onethrone.harness.results.timeline.membership import MembershipHistory, StatusChange
 from onethrone.harness.results.timeline.transitions import ServerTransition, transition_of, typed
 from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletOp
+from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.timeline import LeaseLeadership, LeaseLeaderships
 
 STARTING_OPS = 1000
@@ -466,7 +465,7 @@ class Timeline:
     def _feed_controller(self, op: Op, fields: dict[str, Any]) -> list[Event]:
         """Applies an op of the controller, such as `run` or `phase`, and returns the events that it caused."""
         if op.f == "run" and self.run is None:
-            self.run = typed(fields, RunOp)
+            self.run = parse_run(fields)
             self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
             self.membership_history = MembershipHistory(Membership.of(self.run))

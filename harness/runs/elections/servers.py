@@ -10,6 +10,7 @@ import msgspec
 
 from onethrone.checker.history import Op
 from onethrone.checker.live.watch import PAST_DEADLINE, ConvergenceWatch, longest_clock_ns
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
 from onethrone.harness.plan import generated_schedule
@@ -126,7 +127,7 @@ class ServerRules:
         yield from _short_phases(schedule, run)
         yield from _short_faults(schedule, self._profile)
         yield from _unused_ports(schedule, self._profile)
-        yield from _lost_majority(schedule, msgspec.convert(run, RunOp))
+        yield from _lost_majority(schedule, parse_run(run))
         yield from _partial_partitions(schedule)
 
     def describe_untried(self, generated: Schedule) -> str | None:

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from onethrone.checker import catalog
 from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.live.watch import CONVERGED
-from onethrone.checker.model.schema import CLIENT_TIMEOUT_S, LIMITS, RunOp
+from onethrone.checker.model.extensions import parse_run
+from onethrone.checker.model.schema import CLIENT_TIMEOUT_S, LIMITS
 from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
@@ -398,7 +399,7 @@ def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
     """Returns what a run of this plan cannot test even on ideal hosts. Empty while the profile is provisional."""
     if system.profile().provisional:
         return Untestable()
-    run = msgspec.convert(run_op_value(plan, system, ensemble), RunOp)
+    run = parse_run(run_op_value(plan, system, ensemble))
     run.impossible_faults = impossible_usual_fault_types(plan, system, perfect_capabilities(ensemble.nodes, system))
     return Untestable.of(run)
 

@@ -9,10 +9,10 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.analysis.failovers import NO_DEADLINE, NO_FAILOVER
 from onethrone.checker.conclusions import fail_on
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.results import NOT_TESTED, Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.runs.series import goals, pool
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 Outcome = Literal["violated", "held", "unknown"]
 TOO_GENTLE = ("no-long-fault", "lead-never-moved")

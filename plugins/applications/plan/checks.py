@@ -22,11 +22,11 @@ import jmespath
 import msgspec
 from msgspec.structs import replace
 
-from onethrone.checker.model.schema import ruled_out
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services, own_settings
 from onethrone.harness.systems import notation, registry, services
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range
+from onethrone.plugins.applications.checker.run_part import ruled_out
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan
 from onethrone.plugins.applications.runs.http_client import VALUE, HttpRequest
 from onethrone.plugins.compose import file as compose_file

@@ -19,8 +19,8 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.model.schema import ApplicationEntry
 from onethrone.harness.plan.keys import HasParts, PlanPart
+from onethrone.plugins.applications.checker.run_part import ApplicationEntry
 from onethrone.plugins.applications.runs.http_client import HttpRequest
 
 DEFAULT_NAME = "app"

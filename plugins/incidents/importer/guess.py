@@ -41,10 +41,10 @@ from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgspec
 import tomli_w
 
 from onethrone.checker.history import History, ordered, read
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
@@ -156,7 +156,7 @@ def write(folder: Path, incident: Incident) -> None:
         OSError: A file cannot be written.
     """
     history = read(folder)
-    run = msgspec.convert(next(iter(history)).value, RunOp)
+    run = parse_run(next(iter(history)).value)
     absences = _Logs(run, history, incident).absences()
     if not absences:
         return

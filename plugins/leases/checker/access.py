@@ -29,13 +29,13 @@ from typing import NamedTuple
 
 from onethrone.checker.analysis.tcp_backoff import silences_ms
 from onethrone.checker.facts.conditions import NOBODY, UNSIZED, Conditions, Hosts, conditions, converged
-from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.fact import ON_HOSTS, SLOWING, Fact, View
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, StepFunction, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.leases.checker.candidates import lease_of
+from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS
 
 GRAY_LINKS = ("degraded", "names")
 

@@ -38,15 +38,15 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from onethrone.checker.facts import cpu
-from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.fact import ON_LINKS, Extent, Fact, View
 from onethrone.checker.facts.forgetting.breaches import store_losses
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.results import Reason, seconds
-from onethrone.checker.model.schema import LeaseTerms, Size
+from onethrone.checker.model.schema import Size
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of, link
 from onethrone.plugins.leases.checker.leaderships import leaderships
+from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, LeaseTerms
 from onethrone.plugins.leases.checker.store_failovers import unprotected
 
 ALLOWANCES = {

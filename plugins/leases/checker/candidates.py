@@ -18,7 +18,8 @@ from onethrone.checker.facts.fact import Extent, Fact, Rows
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
-from onethrone.checker.model.schema import LeaseTerms, Want, WorkReport
+from onethrone.plugins.leases.checker.ops import Want, WorkReport
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 
 def lease_of(table: Table) -> LeaseTerms:

@@ -23,7 +23,6 @@ from onethrone.checker.facts import dns
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, last_until
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.results import Reason, Result, format_duration, seconds
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.model.wording import Phrases
@@ -35,6 +34,7 @@ from onethrone.plugins.leases.checker.access import access, expected_able
 from onethrone.plugins.leases.checker.candidates import lease_of, link
 from onethrone.plugins.leases.checker.gaps import failover_gaps, lock_service_gap
 from onethrone.plugins.leases.checker.leaderships import NEVER_MOVED, has_moved
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 LEADER_FATES = ("stopped", "paused", "isolated")
 """What a fault can have done to the old leader. A finding records it as a number, such as `leader_isolated`."""

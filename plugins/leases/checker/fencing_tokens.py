@@ -24,12 +24,12 @@ from onethrone.checker.facts.forgetting.breaches import store_losses
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.interface import Guarantee, ViolationType
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.results import Reason, Result, format_duration, not_reported, seconds
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases, name_servers
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, leaderships
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.checker.store_failovers import last_failover, may_differ_in_term
 
 DATA_LOST = Reason("store-lost-data", "the lock service had lost data, possibly including its latest token")

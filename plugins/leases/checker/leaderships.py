@@ -34,8 +34,8 @@ from itertools import pairwise
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 NEVER_MOVED = "leadership never moved from one candidate to another"
 SILENCE_NS = 1_000_000_000

@@ -20,12 +20,12 @@ from operator import attrgetter
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.results import Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.wording import GuaranteeSummary, name_servers
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.leases.checker.allowances import allowance_for, assumed_lease
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 
 def check(table: Table) -> Result:

@@ -35,7 +35,6 @@ from onethrone.checker.facts.intervals import FOREVER, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.results import (
     Reason,
     Result,
@@ -56,6 +55,7 @@ from onethrone.plugins.leases.checker.leaderships import (
     leaderships,
     working,
 )
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.checker.store_failovers import StoreFailover, last_failover
 
 LINE_DELAY_NS = 200_000_000

@@ -48,7 +48,6 @@ from typing import NamedTuple, Protocol
 from onethrone.checker.analysis.tcp_backoff import silences_ms
 from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts.conditions import Hosts, conditions, late_followers, parties
-from onethrone.checker.facts.dns import BACKOFF_MAX_NS
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table, derived
@@ -68,6 +67,7 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import join_with_and
 from onethrone.plugins.leases.checker.access import Access, backoffs, best_possible_access, ready_at
 from onethrone.plugins.leases.checker.candidates import lease_of
+from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS
 
 UNNOTICED = 1.5
 """How long to watch a holder that may have lost the lease without noticing, in leases."""

@@ -8,7 +8,6 @@ from typing import Any, NamedTuple
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.model.results import ViolationRecord
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.checker.text.plural import plural
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import (
@@ -26,6 +25,7 @@ from onethrone.harness.report.formatting import US, duration, sentence, timestam
 from onethrone.harness.report.violations import span_of
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.leases.checker.mutual_exclusion import describe_spans
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.report.failovers import (
     SLACK_NS,
     LeaseFailover,

@@ -6,11 +6,10 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from onethrone.checker.history import Op
 from onethrone.checker.live.watch import PAST_DEADLINE, longest_clock_ns
-from onethrone.checker.model.schema import LeaseTerms, RunOp
+from onethrone.checker.model.extensions import parse_run
+from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.verdict import check
 from onethrone.harness.plan.generated_schedule import allowances_s, usual_fault_types
@@ -28,6 +27,7 @@ from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Context, Impossible
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
 from onethrone.plugins.leases.nemesis import lease_scenarios
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
@@ -76,7 +76,7 @@ class LeaseRules:
         Raises ScheduleError if the plan names an unknown fault type.
         """
         generator.check_fault_types(plan.nemesis.faults, BACKENDS)
-        run_op = msgspec.convert(run, RunOp)
+        run_op = parse_run(run)
         # If the user asked for DNS faults, they get every wrong answer, however long the recovery from it takes.
         costs_s = {} if plan.nemesis.faults else allowances_s(run_op)
         return Context.of_lease(self._roles(plan, capabilities, run_op), self._lease.duration_s)._replace(

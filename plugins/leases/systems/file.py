@@ -26,13 +26,13 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.checker import catalog
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
 from onethrone.checker.model.schema import LookupTimes
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble, Port
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, out_of_range
 from onethrone.plugins.compose import file as compose_file
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.systems import stores, work_reports
 from onethrone.plugins.system_files import commands_on_host, images, placeholders, programs, schema, sources
 from onethrone.plugins.system_files.tables import Patterns, PeersTable, Texts, declared_s

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import CandidateTraits, Heartbeat, Profile, ServerSpec
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 
 @dataclass(frozen=True)

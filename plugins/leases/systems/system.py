@@ -24,8 +24,6 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.model.election_kinds import THROUGH_LEASE
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.extension import Parts
@@ -48,6 +46,7 @@ from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis import generator
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE, LeaseTerms
 from onethrone.plugins.leases.systems import candidate, stores
 from onethrone.plugins.leases.systems.candidate import CandidateSpec
 from onethrone.plugins.leases.systems.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse

@@ -6,10 +6,10 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, cast
 
-import msgspec
 import pytest
 
 from onethrone.checker.analysis.failovers import why_no_deadline
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import ensemble_of, system_of
@@ -28,7 +28,7 @@ patterns.no_leader = 'no leader'
 def run_op(**options: Any) -> RunOp:
     with ExitStack() as resources:
         plan, _ = plan_of(cast(Options, options), resources, dry_run=True)
-        return msgspec.convert(run_op_value(plan, system_of(plan), ensemble_of(plan)), RunOp)
+        return parse_run(run_op_value(plan, system_of(plan), ensemble_of(plan)))
 
 
 @pytest.mark.slow

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-import msgspec
 import pytest
 
-from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.extensions import parse_run
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed
@@ -40,8 +39,8 @@ def test_the_deadlines_that_a_run_states_are_those_of_histories_that_state_none(
     settings = ZooKeeperSettings(tick_ms, init_limit, sync_limit, most_ms)
     for kind in (Onethrone, ZooKeeper):
         value = run_value("x", 0, kind(settings, THREE), THREE)
-        stated = msgspec.convert(value, RunOp)
-        silent = msgspec.convert({**value, "bounds": {}}, RunOp)
+        stated = parse_run(value)
+        silent = parse_run({**value, "bounds": {}})
         assert stated.deadlines.convergence_s is not None
         assert stated.deadlines.stepping_down_s is not None
         assert stated.convergence_ns == silent.convergence_ns

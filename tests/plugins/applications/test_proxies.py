@@ -5,9 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
-import msgspec
-
-from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.extensions import parse_run
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs.options import boot_compose_once
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
@@ -34,6 +32,6 @@ def test_a_proxy_is_neither_a_part_of_the_application_nor_in_front_of_it(tmp_pat
             system=boot_compose_once(str(tmp_path / "compose.yaml"), {}, resources, dry_run=True),
             hosts=HostsPlan(make="lab:3"),
         ).replace(applications=(application,))
-        run = msgspec.convert(run_op_value(plan, system_of(plan), ensemble_of(plan)), RunOp)
+        run = parse_run(run_op_value(plan, system_of(plan), ensemble_of(plan)))
     assert run.proxies == ["pool"]
     assert sorted(run.application_services) == ["api", "orders"]

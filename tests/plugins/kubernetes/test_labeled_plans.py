@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import msgspec
 import pytest
 
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan import file
 from onethrone.harness.plan.schema import Plan, ensemble_of, roles_of, system_of
@@ -22,7 +22,7 @@ def plan() -> Plan:
 
 
 def run_of(plan: Plan) -> RunOp:
-    return msgspec.convert(run_op_value(plan, system_of(plan), ensemble_of(plan)), RunOp)
+    return parse_run(run_op_value(plan, system_of(plan), ensemble_of(plan)))
 
 
 @pytest.mark.parametrize(("stated_s", "deadline_s"), [(0, 90), (20, 20)])

@@ -12,13 +12,13 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import Op
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.harness import Text
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, resolve
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
 
 LEASE = LeaseTerms("etcd", duration_s=3, failover_deadline_s=6, grace_s=3)

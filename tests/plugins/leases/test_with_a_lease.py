@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.checker.model.schema import LeaseTerms
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis.results import read as read_results
@@ -37,6 +36,7 @@ from onethrone.plugins.failover_times import measurement, metrics, report
 from onethrone.plugins.failover_times.command import _new_plan, _with_defaults
 from onethrone.plugins.failover_times.rounds import Round, read_rounds
 from onethrone.plugins.failover_times.schedules import run_of
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.journeys.command import onethrone
 from tests.support.failover_results import measured

@@ -15,11 +15,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from onethrone.checker.history import Op, ordered, read
-from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.hosts.host_clock import HostWallClock
 from onethrone.harness.hosts.injector_client import Injector
@@ -61,7 +60,7 @@ class LocalHosts:
             {host: Remote(host) for host in HOSTS}, {}, {host: {} for host in HOSTS}, dict.fromkeys(HOSTS, "")
         )
         monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
-        self.deployment = Deployment(plan or Plan(), cluster, under_test, "/d", msgspec.convert(value, RunOp), monitor)
+        self.deployment = Deployment(plan or Plan(), cluster, under_test, "/d", parse_run(value), monitor)
         self.intake = self.deployment.intake
         self.tails = {host: FileStream(EVENTS, str(folder / host), 0) for host in HOSTS}
         for host in HOSTS:

@@ -10,12 +10,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from onethrone import api
 from onethrone.checker.history import read
-from onethrone.checker.model.schema import RunOp
+from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -112,7 +111,7 @@ class Run:
         self.recorder = Recorder(self.path)
         value = self.recorder.note("controller", "info", "run", run_value("a", 0, SYSTEM, ENSEMBLE), at=0).value
         self.recorder.origin_ns -= 100 * 10**9
-        self.run_op = msgspec.convert(value, RunOp)
+        self.run_op = parse_run(value)
         self.monitor = ClusterMonitor(self.recorder, HOSTS, (), Progress(quiet=True))
         specs = {host: spec(host, **depends_on) for host in HOSTS} | {"n4": spec("job")}
         specs |= {f"n{number}": one for number, one in enumerate(more, 5)}

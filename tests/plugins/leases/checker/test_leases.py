@@ -13,7 +13,8 @@ import pytest
 
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, THROUGH_LEASE
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from tests.checker.history_builder import good, partition
 from tests.checker.lease_builder import LeaseHistoryBuilder, handover
 

@@ -1,0 +1,78 @@
+"""The user's applications in the `run` op."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from onethrone import _old_names
+from onethrone.checker.model.schema import RunOp, RunPart
+from onethrone.checker.model.units import Seconds
+
+
+def ruled_out(names: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the values of an application's `rules_out` in their current spelling, or raises ValueError."""
+    current = tuple(_old_names.RULED_OUT.get(name, name) for name in names)
+    for name in current:
+        if name not in ("lost-write", "duplicate-write"):
+            raise ValueError(f'rules_out can have "lost-write" and "duplicate-write", but not {name!r}')
+    return current
+
+
+class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One of the user's applications, whose requests are in the history (`plugins.applications.checker.requests`)."""
+
+    kind: Literal["http", "program"]
+    """An HTTP service gets requests at an even rate. A program gets its next request once it has answered."""
+    host: str
+    """The host that the application runs on."""
+    lists: bool = False
+    """Whether it can list its values, so that lost and duplicate writes are counted."""
+    timeout_s: Seconds | None = None
+    """How long a request may take. None if Onethrone waits as long as it takes."""
+    max_downtime_s: Seconds | None = None
+    """The longest downtime that the user accepts for one failover."""
+    rules_out: tuple[str, ...] = ()
+    """The findings that fail the run instead of being warnings."""
+    behind_service: bool = False
+    """Whether it runs in the user's own pods, behind a Kubernetes Service. `host` then only sends the requests, and
+    says nothing about which servers the application can reach."""
+
+    def __post_init__(self) -> None:
+        """Checks `rules_out`, and updates the spelling of older histories."""
+        msgspec.structs.force_setattr(self, "rules_out", ruled_out(self.rules_out))
+
+
+class ApplicationsRunPart(RunPart, frozen=True):
+    """The keys of the `run` op that describe the user's applications."""
+
+    applications: dict[str, ApplicationEntry] = msgspec.field(default_factory=dict)
+    proxies: list[str] = msgspec.field(default_factory=list)
+
+
+def _part(run: RunOp) -> ApplicationsRunPart:
+    return run.parts.get(ApplicationsRunPart) or ApplicationsRunPart()
+
+
+def applications_of(run: RunOp) -> dict[str, ApplicationEntry]:
+    """Returns the user's applications, by name."""
+    return _part(run).applications
+
+
+def proxies_of(run: RunOp) -> list[str]:
+    """Returns the hosts of the services between the applications and the members."""
+    return _part(run).proxies
+
+
+def application_services(run: RunOp) -> list[str]:
+    """Returns the hosts of the applications and of the services they use, except for proxies and the cluster's own."""
+    found = {one.host for one in applications_of(run).values() if not one.behind_service}
+    users = {
+        host: set(service.used_by or ())
+        for host, service in run.services.items()
+        if host not in (*proxies_of(run), *run.coordinators) and run.ensemble.keys().isdisjoint(service.used_by or ())
+    }
+    while more := {host for host in users if users[host] & found} - found:
+        found |= more
+    return [host for host in run.services if host in found]

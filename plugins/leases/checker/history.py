@@ -1,0 +1,8 @@
+"""Lists what this plug-in adds to a history (`checker.model.extensions`)."""
+
+from __future__ import annotations
+
+from onethrone.checker.model.extensions import HistoryExtension, RunKeys
+from onethrone.plugins.leases.checker.run_part import LeaseRunPart
+
+EXTENSIONS: tuple[HistoryExtension, ...] = (RunKeys(LeaseRunPart),)

@@ -1,0 +1,40 @@
+"""The values of the ops that candidates report (docs/history.md)."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+
+from onethrone.checker.model.schema import Count
+from onethrone.checker.model.units import SECONDS_MAX
+
+Duration = Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
+"""A length of time in nanoseconds."""
+
+
+class WorkReport(msgspec.Struct, gc=False):
+    """The value of `act`: a candidate did the leader's work once, at most `window_ns` before the op's time.
+
+    The op's `time_error` widens that window on both sides.
+    """
+
+    window_ns: Duration = 0
+    token: int | None = None
+    """The fencing token that the candidate used."""
+    folded: Count = 0
+    """How many ACT lines since the host's previous `act` op were collapsed into this op. All have the same token."""
+    gap_ns: Duration = 0
+    """The longest window of any collapsed line. The candidate worked at least once in any period twice as long."""
+
+
+class Lead(msgspec.Struct, gc=False):
+    """The value of `lead`: a candidate begins a new leadership."""
+
+    token: int | None = None
+
+
+class Want(msgspec.Struct, gc=False):
+    """The value of `want`: a candidate begins to compete, at most `window_ns` before the op's time."""
+
+    window_ns: Duration = 0
