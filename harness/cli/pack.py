@@ -22,11 +22,11 @@ from onethrone.harness.reproduce.pack import packing
 from onethrone.harness.reproduce.pack.packing import Pack
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import notation
+from onethrone.harness.util.filesystem import private_files
 from onethrone.harness.util.terminal.printing import printable
 from onethrone.plugins.applications.plan.schema import ApplicationPlan
 from onethrone.plugins.compose import copies
 from onethrone.plugins.images import tools
-from onethrone.plugins.system_files import sources
 
 
 @click.command()
@@ -92,7 +92,7 @@ def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
             yield f"the pack does not include the secret {item.name}; the recipient must {item.how_to_set}"
             continue
         origin = packed.origins.get(item, item.name)
-        is_private = supplies.needs_upload(item) or any(sources.secret_files(Path(origin)))
+        is_private = supplies.needs_upload(item) or any(private_files.secret_files(Path(origin)))
         how = item.how_to_upload if is_private else f"put it next to the pack as {item.name}, or {item.how_to_upload}"
         yield f"the pack does not include {origin}; send it separately. The recipient must {how}"
     marked = [str(packed.origins.get(item, item.name)) for item in packed.needed if item.kind == FILE]

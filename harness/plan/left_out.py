@@ -25,9 +25,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.harness.systems import notation
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.plugins.applications.plan.schema import COPIES
-from onethrone.plugins.system_files import sources
 
 FILE, SECRET, NUMBER = "file", "secret", "number"
 """The kinds of item.  FILE includes folders, and NUMBER is a secret setting that is not a string."""
@@ -80,7 +79,7 @@ def items_in(value: Any, systems: Iterable[Path] = ()) -> list[Item]:
     """Returns the items whose markers appear in `value`, or in these system files and their copied files."""
     texts: list[str] = []
     map_texts(value, texts.append)
-    texts += [sources.text_of(path) for system in systems for path in files_of(system)]
+    texts += [saved_copies.text_of(path) for system in systems for path in files_of(system)]
     return list(dict.fromkeys(Item(*match) for text in texts for match in MARKER.findall(text)))
 
 
@@ -122,8 +121,8 @@ def owners_of_copies(plan: dict[str, Any]) -> list[Path]:
 
 def files_of(system: Path) -> list[Path]:
     """Returns a system file and the regular files that a run copied for it. Symlinks are skipped."""
-    paths, folder = [system], sources.folder_of(system)
-    if sources.has_copies(system) and not os.path.islink(folder):
+    paths, folder = [system], saved_copies.folder_of(system)
+    if saved_copies.has_copies(system) and not os.path.islink(folder):
         with contextlib.suppress(OSError):  # whoever uses the system reports what cannot be read
             paths += sorted(files.walk(folder))
     return [path for path in paths if os.path.isfile(path) and not os.path.islink(path)]

@@ -33,7 +33,7 @@ from onethrone.harness.plan import custom
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.systems import notation
 from onethrone.harness.util import masking
-from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.filesystem import files, provenance, saved_copies
 from onethrone.plugins.applications.plan import files as application_files
 from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.leases.systems.file import store_file
@@ -75,7 +75,7 @@ def find_original(
 
     `variables` are the variables of its Compose file that the user has set. Raises UsageError.
     """
-    note = files.read_record(sources.folder_of(system) / sources.ORIGINAL, _Note)
+    note = files.read_record(saved_copies.folder_of(system) / saved_copies.ORIGINAL, _Note)
     note = note if note and note == note.sealed() else None
     if note and note.copy == os.path.realpath(system):
         return note.original
@@ -91,7 +91,7 @@ def noted_folder(system: Path) -> Path | None:
 
     The seal is not verified, so the path may be forged. Use it only for display.
     """
-    note = files.read_record(sources.folder_of(system) / sources.ORIGINAL, _Note)
+    note = files.read_record(saved_copies.folder_of(system) / saved_copies.ORIGINAL, _Note)
     return Path(note.original.folder) if note and note.original else None
 
 
@@ -136,7 +136,7 @@ def build_original(
     copied = [path for path in descriptions if path != system or "system" in options]
     environment: dict[str, str] = {}
     for path, values in descriptions.items():
-        copied += [sources.find(path, name) for name in sources.names(schema.document_of(path), values)]
+        copied += [saved_copies.find(path, name) for name in sources.names(schema.document_of(path), values)]
         if compose := schema.compose_file_of(path, values):
             project = compose_file.read(compose, variables)
             copied += [compose, *(Path(source, name) for source, tree in project.copy.trees.items() for name in tree)]
@@ -150,7 +150,7 @@ def build_original(
 def _digest(path: Path) -> str:
     """Returns a short hash of a file, or "" if it is unreadable or has a secret, which a hash would help to guess."""
     try:
-        content = files.read(path, sources.BYTES_MAX)
+        content = files.read(path, saved_copies.BYTES_MAX)
     except OSError:
         return ""
     return "" if masking.has_secret(content) else hashlib.sha256(content).hexdigest()[:16]
@@ -160,8 +160,8 @@ def write_note(original: Original | None, copy: Path) -> None:
     """Writes a sealed note that records the original of the system file `copy`. Raises OSError."""
     with contextlib.suppress(UnicodeEncodeError):  # a path that is not UTF-8; the copy then has no original
         content = msgspec.json.encode(_Note(original, os.path.realpath(copy)).sealed())
-        sources.folder_of(copy).mkdir(exist_ok=True)
-        files.write_atomically(sources.folder_of(copy) / sources.ORIGINAL, content)
+        saved_copies.folder_of(copy).mkdir(exist_ok=True)
+        files.write_atomically(saved_copies.folder_of(copy) / saved_copies.ORIGINAL, content)
 
 
 def notices(plan: Plan) -> Iterator[Text]:

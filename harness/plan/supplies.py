@@ -29,14 +29,13 @@ from onethrone.harness.plan import left_out
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, Item
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.packages import uploads
-from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.filesystem import files, private_files, provenance, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.process.embedding import notify
 from onethrone.plugins.applications.plan import options as application_options
-from onethrone.plugins.compose import copies, mounts
+from onethrone.plugins.compose import copies
 from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.leases.systems.file import STORE_COPY
-from onethrone.plugins.system_files import sources
 
 FOLDER_PREFIX = ".supplied-"
 _VERSION = "{version}"
@@ -179,7 +178,7 @@ def _completed(
     for path in systems:
         if left_out.items_in(None, [path]):
             copy = _completed_system(path, values)
-            moved |= {str(path): str(copy), str(sources.folder_of(path)): str(sources.folder_of(copy))}
+            moved |= {str(path): str(copy), str(saved_copies.folder_of(path)): str(saved_copies.folder_of(copy))}
     return left_out.map_texts(data, lambda text: _filled(_with_moved(text, moved), values)), moved
 
 
@@ -280,10 +279,10 @@ def _inside(folder: Path, wanted: list[Item]) -> dict[Item, Path]:
     Finds nothing in a home or system folder, which contains too much to count as the user's deliberate choice.
     """
     found = {}
-    if mounts.why_forbidden(str(folder)):
+    if private_files.why_forbidden(str(folder)):
         return {}
     for item in wanted:
-        paths = [folder / item.name, folder.parent / item.name] if sources.is_below(item.name) else []
+        paths = [folder / item.name, folder.parent / item.name] if saved_copies.is_below(item.name) else []
         for path in paths:
             if _exists(path) and Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder)):
                 found[item] = path
@@ -311,20 +310,20 @@ def _exists(path: Path) -> bool:
 
 def _is_usable_without_upload(item: Item, folder: Path) -> bool:
     """Returns True if the item's file is next to the pack and does not look private, so it can be used unasked."""
-    paths = _releases(_folder_around_pack(folder) / item.name) if sources.is_below(item.name) else []
+    paths = _releases(_folder_around_pack(folder) / item.name) if saved_copies.is_below(item.name) else []
     return bool(paths) and not needs_upload(item) and not any(map(_may_be_private, paths))
 
 
 def needs_upload(item: Item) -> bool:
     """Returns True if a file's name looks secret, so that it must be supplied explicitly with `--upload`."""
-    return any(map(sources.has_secret_name, PurePosixPath(item.name).parts))
+    return any(map(private_files.has_secret_name, PurePosixPath(item.name).parts))
 
 
 def _may_be_private(path: Path) -> bool:
     """Returns True if the path is a home or system folder, or is, contains or links to a file that looks secret."""
     real = Path(os.path.realpath(path))
-    is_linked_to_secret = real.name != path.name and sources.has_secret_name(real.name)
-    return bool(mounts.why_forbidden(str(path))) or is_linked_to_secret or any(sources.secret_files(real))
+    is_linked_to_secret = real.name != path.name and private_files.has_secret_name(real.name)
+    return bool(private_files.why_forbidden(str(path))) or is_linked_to_secret or any(private_files.secret_files(real))
 
 
 def _missing_items_error(missing: list[Item], systems: list[Path], folder: Path, supplies: Supplies) -> UsageError:
@@ -400,9 +399,9 @@ def _completed_system(system: Path, values: Mapping[Item, str]) -> Path:
 
 def _completed_file(path: Path, system: Path, values: Mapping[Item, str]) -> bytes:
     """Returns the content of one of the system's files with the markers filled in, escaped to suit its format."""
-    text = sources.text_of(path)
+    text = saved_copies.text_of(path)
     if not MARKER.search(text):
-        return files.read(path, sources.BYTES_MAX)
+        return files.read(path, saved_copies.BYTES_MAX)
     if is_system_file(path, system):
         document = left_out.map_texts(toml.read(path, noun="system file"), lambda text: _filled(text, values))
         return tomli_w.dumps(document).encode()
@@ -410,7 +409,7 @@ def _completed_file(path: Path, system: Path, values: Mapping[Item, str]) -> byt
         escaped = {item: value.replace("$", "$$") for item, value in values.items()}
         return json.dumps(left_out.map_texts(json.loads(text), lambda text: _filled(text, escaped)), indent=1).encode()
     if (match := MARKER.fullmatch(text)) and match[1] == FILE:
-        return files.read(Path(values[Item(*match.groups())]), sources.BYTES_MAX)
+        return files.read(Path(values[Item(*match.groups())]), saved_copies.BYTES_MAX)
     return str(_filled(text, values)).encode()
 
 

@@ -35,7 +35,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.filesystem import files, provenance, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.process.embedding import notify
 from onethrone.plugins.compose import copies
@@ -385,7 +385,7 @@ def _names_your_files(description: Path, *, is_store: bool = False) -> bool:
         return False
     store = None if is_store else store_file(document, description)
     stores = [Path(store.name)] if store else []
-    named = [*stores, *(sources.find(description, source) for source in sources.names(document))]
+    named = [*stores, *(saved_copies.find(description, source) for source in sources.names(document))]
     if provenance.in_run(description) and not all(map(_is_in_run, named)):
         return True
     return any(_names_your_files(file, is_store=True) for file in stores)
@@ -494,8 +494,8 @@ def _copies(description: Path) -> list[Path]:
 
     The note about the original is left out, because it has its own seal.
     """
-    folder = sources.folder_of(description)
-    paths = [path for path in _entries(folder) if path.name not in (STORE_COPY, sources.ORIGINAL)]
+    folder = saved_copies.folder_of(description)
+    paths = [path for path in _entries(folder) if path.name not in (STORE_COPY, saved_copies.ORIGINAL)]
     for entry in _entries(folder / STORE_COPY):
         paths += _entries(entry) or [entry]
     return paths
@@ -532,7 +532,7 @@ def _system_file_lines(description: Path, *, is_store: bool = False) -> list[str
     compose = schema.compose_file_of(description)
     harmless = ("patterns", "guarantees", "says")  # `says` is what 0.2 called the patterns
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
-    named = (sources.find(description, name) for name in sources.names(document) if not left_out.items_in(name))
+    named = (saved_copies.find(description, name) for name in sources.names(document) if not left_out.items_in(name))
     lines = [f"{key} = {value}" for key, value in _strings(shown)]
     if not is_store:
         lines += [f"lock service: {line}" for line in _store_file_lines(document, description)]

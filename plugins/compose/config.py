@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation
+from onethrone.harness.util import secret_detection
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.masking import Mask
 from onethrone.plugins.compose import secrets
@@ -58,7 +59,7 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     """
     kubernetes_files.refuse(path)
     for name, value in settings.items():
-        if not _SETTABLE.fullmatch(name) or "\0" in value or secrets.suggests_secret(name, value):
+        if not _SETTABLE.fullmatch(name) or "\0" in value or secret_detection.suggests_secret(name, value):
             problem = (
                 f"{name!r} cannot be passed as a setting, because it may be a secret (and runs save their settings), "
                 "or may change how Compose behaves"
@@ -165,6 +166,6 @@ def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[st
         remedy = "If these keys are services, indent them under a `services:` line."
     if match := re.search(r"undefined (network|volume|secret|config) ", text):
         remedy = f"Correct that name, or declare it under `{match[1]}s:` at the top level."
-    private = {name: value for name, value in variables.items() if not secrets.is_harmless(name, value, ())}
+    private = {name: value for name, value in variables.items() if not secret_detection.is_harmless(name, value, ())}
     mask = Mask(text for texts in secrets.to_mask(private, {}, str(path)).values() for text in texts)
     return UsageError(f"Compose rejected the file: {mask.text(text)[:2000]}", where=str(path), remedy=remedy)

@@ -25,11 +25,10 @@ from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.systems.notation import is_compose_file
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.plugins.compose import mounts
 from onethrone.plugins.compose.model import Model
 from onethrone.plugins.images.containers import VolumeFile
-from onethrone.plugins.system_files import sources
 
 KEY = "x-onethrone"
 MOUNT_PREFIX = "@mount"
@@ -73,7 +72,7 @@ class Copy(NamedTuple):
 
 def folder_of(copy: Path) -> Path:
     """Returns the folder for a copy's mount files: that of the system file that names the copy, or else its own."""
-    return copy.parent if copy.parent.name.endswith(sources.SUFFIX) else sources.folder_of(copy)
+    return copy.parent if copy.parent.name.endswith(saved_copies.SUFFIX) else saved_copies.folder_of(copy)
 
 
 def fits(source: str, tree: mounts.Tree) -> bool:

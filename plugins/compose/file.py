@@ -24,7 +24,7 @@ import msgspec
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
 from onethrone.harness.util import masking
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem import files, private_files
 from onethrone.plugins.compose import config, copies, keys, model, mounts, secrets
 from onethrone.plugins.compose.copies import Copy, Header
 from onethrone.plugins.compose.keys import NotedKey, Rule
@@ -255,7 +255,7 @@ def _mount_problems(whole: Model, saved: Copy | None) -> Iterator[NotedKey]:
                 source, reason, remedy = mount.target, "nothing can be mounted there", "Choose another path."
             elif not source or "\0" in source or (saved and source in saved.trees):
                 continue
-            elif not (reason := mounts.why_forbidden(source)) and not os.path.exists(source):
+            elif not (reason := private_files.why_forbidden(source)) and not os.path.exists(source):
                 if saved:
                     reason, remedy = (
                         "the run does not include a copy of this path",

@@ -26,11 +26,12 @@ from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import oldest_releases, registry
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import StateReport
+from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.workloads.interface import Clients, Connect
 from onethrone.plugins import catalog
 from onethrone.plugins.attach.system import PORTS_MAX, RunningServer
 from onethrone.plugins.images.containers import Service
-from onethrone.plugins.system_files import schema, sources
+from onethrone.plugins.system_files import schema
 from onethrone.plugins.system_files.tables import AssumedTable, ImportsTable, SystemFile
 
 Servers = Mapping[str, RunningServer]
@@ -122,7 +123,7 @@ def text_of(service: Service) -> str:
     paths = [Path(volume.source) for volume in container.volumes if volume.source]
     paths += [path for folder in paths if folder.is_dir() for path in sorted(folder.glob("*.*"))[:FILES_MAX]]
     texts = [" ".join([*(container.entrypoint or ()), *(container.command or ())]), " ".join(check)]
-    texts += map(sources.text_of, paths)
+    texts += map(saved_copies.text_of, paths)
     texts += [file.content.decode(errors="replace") for volume in container.volumes for file in volume.files.values()]
     return re.sub(r"\$\{?(\w+)\}?", lambda name: container.environment.get(name[1], name[0]), "\n".join(texts))
 

@@ -6,49 +6,23 @@ socket or of /proc is useless. A mount is saved in the run's folder if it is sma
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 import os
 import stat
 from pathlib import Path
 
 from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem.private_files import may_be_secret
 from onethrone.harness.util.masking import Mask
 from onethrone.plugins.images.containers import VolumeFile
-from onethrone.plugins.system_files.sources import may_be_secret
 
 BYTES_MAX = 1 << 20
 ENTRIES_MAX = 100
 """The maximum size, and number of files and folders, of a mount that is saved with a run."""
-_KERNEL = ("/proc", "/sys", "/dev")
-_ENGINES = ("/run/docker", "/run/podman", "/run/containerd", "/var/lib/docker", "/var/lib/containers")
-_SYSTEM = "/bin /boot /etc /home /lib /root /run /run/user /sbin /tmp /usr /var /var/lib"
-_PRIVATE = (".ssh", ".gnupg", ".aws", ".docker", ".kube", ".config", ".local", ".local/state", ".local/state/onethrone")
 
 
 Tree = dict[str, VolumeFile]
 """The contents of a mount by relative path, parents first. "." is the mount itself."""
-
-
-def why_forbidden(source: str) -> str | None:
-    """Returns why this path must not be mounted, or None if it is allowed. A symlink's target is checked too."""
-    home = Path(os.path.realpath(os.path.expanduser("~")))
-    paths = [Path("/" + os.path.normpath(source).lstrip("/"))]
-    with contextlib.suppress(OSError):  # a link in /proc that we may not read
-        paths.append(Path(os.path.realpath(source)))
-    for path in paths:
-        if path.name.endswith(".sock") or any(map(path.is_relative_to, _ENGINES)):
-            return "access to a socket or to a container engine's files could give full control of your machine"
-        if any(map(path.is_relative_to, _KERNEL)):
-            return "your machine's devices and kernel files cannot be mounted"
-        if path == path.parent or str(path) in _SYSTEM.split() or path.parent == Path("/run/user"):
-            return "your machine's system folders cannot be mounted"
-        is_home = path.parent == Path("/home") and os.path.lexists(path)
-        if home.is_relative_to(path) or is_home or path in map(home.joinpath, _PRIVATE):
-            return "a home folder, or a folder with keys in it, cannot be mounted"
-    if os.path.exists(source) and not (os.path.isfile(source) or os.path.isdir(source)):
-        return "only files and folders can be copied into a container"
-    return None
 
 
 def read_if_savable(source: Path, project: Path, secrets: Mask) -> Tree | None:

@@ -33,6 +33,7 @@ from onethrone.harness.campaign.journal import SPEC
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.terminal.printing import printable
 from onethrone.plugins.dask import relay
 from onethrone.plugins.dask.messages import (
@@ -45,7 +46,6 @@ from onethrone.plugins.dask.messages import (
     unpack,
 )
 from onethrone.plugins.dask.mirror import kit_of, with_schedule_in
-from onethrone.plugins.system_files import sources
 
 T = TypeVar("T")
 
@@ -173,7 +173,7 @@ class DaskJob(RemoteJob):
         outcome = received.pop(_OUTCOME, None)
         unpack(received, self._folder)
         if run := run_folder(self._folder):
-            for copies in run.glob(f"*{sources.SUFFIX}"):
+            for copies in run.glob(f"*{saved_copies.SUFFIX}"):
                 shutil.rmtree(copies)
             # Saving a plan marks it as trusted, so save our own plan, never the one that the worker sent.
             plan_file.save(with_schedule_in(Path(), self._run), run / "plan.toml")

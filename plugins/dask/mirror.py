@@ -32,7 +32,7 @@ from onethrone.harness.campaign.planning.plan import CampaignPlan, Notify
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.packages import uploads
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.compose import copies
 from onethrone.plugins.compose import file as compose_file
@@ -108,8 +108,8 @@ def _system_files(plan: CampaignPlan) -> Iterator[Path]:
             yield _absolute(path)
             if compose := schema.compose_file_of(path, its_settings):
                 yield from map(_absolute, [compose, *copies.folder_of(compose).glob(f"{copies.MOUNT_PREFIX}*")])
-            yield from (_absolute(sources.find(path, name)) for name in sources.names(document, its_settings))
-            if (note := sources.folder_of(path) / sources.ORIGIN).is_file():
+            yield from (_absolute(saved_copies.find(path, name)) for name in sources.names(document, its_settings))
+            if (note := saved_copies.folder_of(path) / saved_copies.ORIGIN).is_file():
                 yield _absolute(note)
             if store := store_file(document, path, its_settings):
                 pending.append((Path(store.name), notation.settings_table(store.settings)))
@@ -150,7 +150,7 @@ def kit_of(campaign: Path, plan: CampaignPlan) -> Kit:
     try:
         for path, is_named in needed.items():
             packed[_kit_key(path)] = _pack(path, follow_link=is_named)
-            if path.name == sources.ORIGIN and (origin := path.read_bytes().lstrip(b"/")):
+            if path.name == saved_copies.ORIGIN and (origin := path.read_bytes().lstrip(b"/")):
                 packed.setdefault(origin, _FOLDER)
     except OSError as error:
         raise UsageError(f"--scheduler: {error.filename} cannot be sent to the workers: {error.strerror}") from None
@@ -189,7 +189,7 @@ class Mirror:
         if kit.secrets:
             os.environ[compose_file.INHERITED] = kit.secrets
         for path in (Path(os.fsdecode(self._root + name)) for name in kit.named):
-            if path.name == sources.ORIGIN:
+            if path.name == saved_copies.ORIGIN:
                 path.write_bytes(self._root + path.read_bytes())
             elif path.suffix == notation.FILE and _is_system_file(path):
                 path.write_bytes(self.rooted(self._with_rooted_uploads(path.read_bytes())))

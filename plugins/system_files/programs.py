@@ -1,6 +1,6 @@
 """The table `[programs]` of a TOML system.
 
-An upload's path is relative to the folder of the original file (`sources.origin`). Uploads are too large to be
+An upload's path is relative to the folder of the original file (`saved_copies.origin`). Uploads are too large to be
 copied into a run's folder.
 """
 
@@ -17,9 +17,10 @@ import msgspec
 
 from onethrone.harness.systems import programs
 from onethrone.harness.systems.interface import Program
+from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem
-from onethrone.plugins.system_files import placeholders, sources
+from onethrone.plugins.system_files import placeholders
 
 _VERSION = "{version}"
 _WORD = r"[A-Za-z_/][\w./+-]*"
@@ -69,7 +70,7 @@ def is_archive(image: str) -> bool:
 
 def _absolute(path: str, system_file: Path) -> str:
     """Returns the absolute form of a path from a system file, resolved against the folder of the original file."""
-    return os.path.normpath(sources.origin(system_file) / os.path.expanduser(path))
+    return os.path.normpath(saved_copies.origin(system_file) / os.path.expanduser(path))
 
 
 def _problems(program: Program) -> Iterator[str]:
@@ -94,7 +95,7 @@ def note_origin(document: toml.Document, system_file: Path, target: Path) -> Non
     """
     entries = [entry for entry in _table(document).values() if isinstance(entry, dict)]
     if any("upload" in entry or is_archive(str(entry.get("image", ""))) for entry in entries):
-        sources.note_origin(system_file, target)
+        saved_copies.note_origin(system_file, target)
 
 
 def _table(document: toml.Document) -> dict[str, Any]:

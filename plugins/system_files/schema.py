@@ -31,7 +31,7 @@ from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.conformance import limit_problems
 from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.systems.notation import is_compose_file
-from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.filesystem import provenance, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem, out_of_range
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
@@ -112,7 +112,7 @@ def compose_file_of(path: Path, settings: Mapping[str, placeholders.Value] | Non
         return None
     if not name:
         return None
-    return path.absolute() if is_compose_file(path) else sources.find(path, name)
+    return path.absolute() if is_compose_file(path) else saved_copies.find(path, name)
 
 
 def read_document(path: Path) -> toml.Document:
@@ -381,7 +381,7 @@ def _data_problems(system: SystemFile) -> Iterator[Problem]:
         yield Problem(
             "", "survives_power_cut", "requires `data_dir`, the folder in which a power cut discards unsynced writes"
         )
-    if system.data_dir and not (system.data_dir == "." or sources.is_below(system.data_dir)):
+    if system.data_dir and not (system.data_dir == "." or saved_copies.is_below(system.data_dir)):
         yield Problem("", "data_dir", f'must be "." or a folder inside the working directory, not {system.data_dir!r}')
 
 
@@ -454,7 +454,7 @@ def _store_problems(system: SystemFile) -> Iterator[Problem]:
                 f"{name!r} must be a valid environment variable name, and its value must not contain null characters",
             )
     for name in table.files:
-        if not sources.is_below(name):
+        if not saved_copies.is_below(name):
             yield Problem(
                 "as_store", "files", f"each name must be a relative path inside the working directory, not {name!r}"
             )

@@ -5,5 +5,5 @@
     packing      does all of that on a copy, and writes the archive (`harness.results.packed_run`)
 
 The run's own folder never changes. `harness.plan.supplies` is the receiver's side.
-`harness.plan.secret_detection` guesses which values are secrets.
+`harness.util.secret_detection` guesses which values are secrets.
 """

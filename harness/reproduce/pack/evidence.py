@@ -24,13 +24,10 @@ from typing import IO, Any
 from urllib.parse import unquote
 
 from onethrone.checker.history import JSON_ERRORS, HistoryError, read
-from onethrone.harness.plan import secret_detection
 from onethrone.harness.plan.left_out import DEPTH_MAX
 from onethrone.harness.systems import registry
-from onethrone.harness.util import masking
-from onethrone.harness.util.filesystem import files
-from onethrone.plugins.compose import secrets
-from onethrone.plugins.system_files import sources
+from onethrone.harness.util import masking, secret_detection
+from onethrone.harness.util.filesystem import files, private_files, saved_copies
 
 MASKED_SETTING = "********"
 _MAY_BE_COMMON = re.compile(r"[A-Za-z][a-z_-]{,23}|[\w.:-]{,6}|[\d.]{,15}")
@@ -50,11 +47,11 @@ def common_secrets(values: Collection[str], run: Path, names: Iterable[str], cod
     """
     common = {value for value in values if len(value.strip()) < masking.CHARS_MIN}
     if maybe_common := {value for value in values if _MAY_BE_COMMON.fullmatch(value)} - common:
-        text = " ".join([*map(unquote, names), sources.text_of(run / "schedule.json")])
+        text = " ".join([*map(unquote, names), saved_copies.text_of(run / "schedule.json")])
         words = {*secret_detection.WELL_KNOWN, *registry.names(), *_words_of_history(run, maybe_common)}
         words |= {*re.findall(r"[^\W_]+", text), *re.findall(r"[\w-]+", text)}
         words |= set(re.findall(rf"(?<![A-Za-z0-9])[a-z]{{1,{masking.WORD_CHARS_MAX}}}(?![A-Za-z0-9])", code))
-        common |= {value for value in maybe_common if value in words or secrets.is_plain_word(value)}
+        common |= {value for value in maybe_common if value in words or secret_detection.is_plain_word(value)}
     return common
 
 
@@ -85,7 +82,7 @@ def logged_keys(path: Path) -> Iterator[str]:
     """Yields the Base64 lines of each private key that a server printed into this log. Raises OSError."""
     if path.stat().st_size:
         with files.open_file(path) as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            blocks = [match[0] for match in re.finditer(sources.KEY_BLOCK.encode(), content)]
+            blocks = [match[0] for match in re.finditer(private_files.KEY_BLOCK.encode(), content)]
         for block in blocks:
             yield from secret_detection.key_lines(block.decode(errors="replace"))
 

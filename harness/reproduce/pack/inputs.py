@@ -27,19 +27,19 @@ from urllib.parse import unquote
 import tomli_w
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan import left_out, original_system, secret_detection, supplies
+from onethrone.harness.plan import left_out, original_system, supplies
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
 from onethrone.harness.results import shrink_file
 from onethrone.harness.systems import notation
-from onethrone.harness.util import masking
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util import masking, secret_detection
+from onethrone.harness.util.filesystem import files, private_files, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.applications.plan.schema import COPIES, VARIABLE
-from onethrone.plugins.compose import copies, mounts
+from onethrone.plugins.compose import copies
 from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
 from onethrone.plugins.kubernetes.plan.schema import FILE_KEYS
 from onethrone.plugins.leases.systems.file import store_file
-from onethrone.plugins.system_files import placeholders, programs, sources
+from onethrone.plugins.system_files import placeholders, programs
 
 PLAN = "plan.toml"
 _PATTERN_TABLES = ("patterns", "imports", "events", "guarantees", "refusals")
@@ -123,23 +123,23 @@ class Inputs:
             names = (str(system), f"{shrink_file.TEST}/{system.name}")
             self._systems += [paths[name] for name in names if name in paths]
         for system in self._systems:
-            self._projects += filter(None, [original_system.noted_folder(system), sources.origin(system)])
+            self._projects += filter(None, [original_system.noted_folder(system), saved_copies.origin(system)])
             for path in filter(self._names.__contains__, left_out.files_of(system)):
                 self._read_copy(path, system)
         for name, path in paths.items():
             if re.fullmatch(rf"{shrink_file.TEST}/test_\w+\.toml", name) and name not in self._inputs:
                 self._inputs[name] = _Input(path, "plan", toml.read(path))
             elif re.fullmatch(rf"{shrink_file.TEST}/test_\w+\.py", name):
-                self._inputs[name] = _Input(path, "test", sources.text_of(path))
+                self._inputs[name] = _Input(path, "test", saved_copies.text_of(path))
             elif fnmatchcase(name, f"{shrink_file.TEST}/{left_out.TEST_APPLICATIONS}"):
                 self._inputs[name] = _Input(path, "plan", toml.read(path, noun="application file"))
             elif name.removeprefix(f"{shrink_file.TEST}/").startswith(f"{COPIES}/") and name not in self._inputs:
-                self._inputs[name] = _Input(path, "file", sources.text_of(path))
+                self._inputs[name] = _Input(path, "file", saved_copies.text_of(path))
 
     def _read_copy(self, path: Path, system: Path) -> None:
         """Loads a file that the run copied for `system` as an input, or drops it if it is a note about the original."""
         name = self._names[path]
-        if path.name in (sources.ORIGIN, sources.ORIGINAL):
+        if path.name in (saved_copies.ORIGIN, saved_copies.ORIGINAL):
             self.dropped.add(name)  # these notes point at the sender's disk, and have the digests of secret files
         elif supplies.is_system_file(path, system):
             self._inputs[name] = _Input(path, "system", toml.read(path, noun="system file"))
@@ -147,7 +147,7 @@ class Inputs:
             self._inputs[name] = _Input(path, "compose", json.loads(files.read(path)))
             self._projects.append(Path(self._inputs[name].data[copies.KEY]["origin"]).parent)
         else:
-            self._inputs[name] = _Input(path, "file", sources.text_of(path))
+            self._inputs[name] = _Input(path, "file", saved_copies.text_of(path))
 
     def _of_kind(self, *kinds: str) -> list[_Input]:
         """Returns the inputs of these kinds, except for dropped ones."""
@@ -181,7 +181,7 @@ class Inputs:
             _change_settings(input_file, lambda settings: left_out.map_texts(settings, self._marked_path))
             _change_references(input_file, self._marked_reference)
         for input_file in self._of_kind("file"):
-            if sources.has_private_key(input_file.path):
+            if private_files.has_private_key(input_file.path):
                 self._mark_whole_file(input_file)
 
     def _texts_that_may_be_paths(self) -> list[str]:
@@ -216,7 +216,7 @@ class Inputs:
         """Puts a marker into each `[files]` entry whose copy is missing or secret, and drops the secret copies."""
         document, path = system.data, system.path
         for name, source in _entries(placeholders.with_settings(document, settings), "files", "from"):
-            copy, item = sources.copy_path(path, source), None
+            copy, item = saved_copies.copy_path(path, source), None
             if copy not in self._names:
                 item = self._file_item(self._original_folder(path) / source, source)
             elif _is_secret_copy(copy, source, name):
@@ -273,9 +273,9 @@ class Inputs:
         def marked(path: str) -> str:
             if not os.path.isabs(path) or "\0" in path:
                 return path
-            if path != table.get("directory") and not mounts.why_forbidden(path):
+            if path != table.get("directory") and not private_files.why_forbidden(path):
                 for file in kubernetes_copies.files_in(Path(path)):
-                    self.in_files |= kubernetes_copies.secrets_in(sources.text_of(file))
+                    self.in_files |= kubernetes_copies.secrets_in(saved_copies.text_of(file))
             return self._file_item(Path(path)).marker
 
         table |= {key: left_out.map_texts(table[key], marked) for key in (*FILE_KEYS, "directory") if key in table}
@@ -289,7 +289,7 @@ class Inputs:
         """
         if system.is_relative_to(self._systems[-1].parent) and len(self._systems) > 1:
             system = self._systems[0].parent / system.relative_to(self._systems[-1].parent)
-        folder = sources.origin(system)
+        folder = saved_copies.origin(system)
         is_noted = folder != system.parent
         return folder if is_noted else original_system.noted_folder(system) or folder
 
@@ -328,7 +328,7 @@ class Inputs:
             if origin == path:
                 return item
         relative = [str(path.relative_to(folder)) for folder in self._projects if folder in path.parents]
-        is_usable = sources.is_below(written) and not written.startswith("~")
+        is_usable = saved_copies.is_below(written) and not written.startswith("~")
         names = [str(PurePosixPath(written))] if is_usable else relative
         names += [path.name or "files", *(f"{number}/{path.name}" for number in range(2, len(self.origins) + 3))]
         items = (Item(FILE, re.sub(r'[<>"\\\x00-\x1f\ud800-\udfff]', "_", name)[-300:]) for name in names)
@@ -336,8 +336,10 @@ class Inputs:
         self.origins[item] = path
         if copy:
             self._learn_secrets([copy])
-        elif not mounts.why_forbidden(str(path)):  # somebody else's run may name /proc, or your whole home folder
-            self._learn_secrets(sources.secret_files(path))
+        elif not private_files.why_forbidden(
+            str(path)
+        ):  # somebody else's run may name /proc, or your whole home folder
+            self._learn_secrets(private_files.secret_files(path))
         return item
 
     def _learn_secrets(self, paths: Iterable[Path]) -> None:
@@ -366,7 +368,7 @@ class Inputs:
                 input_file.data[table] = self._marked(table, input_file.data[table], is_compose=True)
         for input_file in self._of_kind("file"):
             file_name = input_file.path.name
-            is_code = Path(unquote(file_name)).suffix in sources.SOURCE_CODE and not file_name.endswith(".sh")
+            is_code = Path(unquote(file_name)).suffix in private_files.SOURCE_CODE and not file_name.endswith(".sh")
             input_file.data = self._marked_text(input_file.data, secret_detection.WELL_KNOWN, is_code=is_code)
 
     def _mark_application_secrets(self, application: dict[str, Any]) -> None:
@@ -467,7 +469,7 @@ class Inputs:
         for input_file in self._of_kind("plan", "system", "compose"):
             input_file.data = left_out.map_texts(input_file.data, marked_value)
         for input_file in self._of_kind("file"):
-            if sources.is_public_key(input_file.path):  # it may share a line with its private key
+            if private_files.is_public_key(input_file.path):  # it may share a line with its private key
                 continue
             is_binary = not input_file.data  # a binary file is read as empty text
             input_file.data = marked(input_file.data)
@@ -496,7 +498,7 @@ class Inputs:
         mask = masking.Mask([*self.secrets, *self.in_files])
         for name, input_file in self._inputs.items():
             if name not in self.dropped:
-                comments = re.findall(r"(?m)(?:^|\s)# *(.*)", sources.text_of(input_file.path))
+                comments = re.findall(r"(?m)(?:^|\s)# *(.*)", saved_copies.text_of(input_file.path))
                 has_secret = any(secret_detection.find(text) or mask.is_in(text.encode()) for text in comments)
                 yield name, input_file.content(must_rewrite=input_file.kind in ("plan", "system") and has_secret)
 
@@ -551,11 +553,15 @@ def _entries(document: dict[str, Any], table: str, key: str) -> Iterator[tuple[s
 def _is_secret_copy(copy: Path, source: str, target: str) -> bool:
     """Returns True if a copied file looks secret by its content, its local path (`source`) or its name on the hosts."""
     path = PurePosixPath(source)
-    is_in_secret_folder = path.parent.name in sources.SECRET_FOLDERS and path.suffix not in sources.SOURCE_CODE
-    if not copy.stat().st_size or sources.is_public_key(copy):
+    is_in_secret_folder = (
+        path.parent.name in private_files.SECRET_FOLDERS and path.suffix not in private_files.SOURCE_CODE
+    )
+    if not copy.stat().st_size or private_files.is_public_key(copy):
         return False
-    has_secret_name = sources.has_secret_name(path.name) or sources.has_secret_name(PurePosixPath(target).name)
-    return is_in_secret_folder or has_secret_name or sources.has_private_key(copy)
+    has_secret_name = private_files.has_secret_name(path.name) or private_files.has_secret_name(
+        PurePosixPath(target).name
+    )
+    return is_in_secret_folder or has_secret_name or private_files.has_private_key(copy)
 
 
 def _identifier(name: str) -> str:

@@ -17,7 +17,7 @@ from onethrone.checker.history import FILE_NAMES, HistoryError
 from onethrone.checker.model.schema import InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.plan import secret_detection, supplies
+from onethrone.harness.plan import supplies
 from onethrone.harness.plan.left_out import Item
 from onethrone.harness.report.outputs.page import report_run
 from onethrone.harness.reproduce.pack import evidence
@@ -26,11 +26,10 @@ from onethrone.harness.reproduce.pack.inputs import Inputs
 from onethrone.harness.results import packed_run, run_op
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import registry
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util import secret_detection
+from onethrone.harness.util.filesystem import files, private_files
 from onethrone.harness.util.terminal.progress import working
-from onethrone.plugins.compose import secrets as compose_secrets
 from onethrone.plugins.incidents.report.hooks import INCIDENTS
-from onethrone.plugins.system_files import sources
 
 HISTORY, REPORT = "history.jsonl", "report.html"
 
@@ -117,7 +116,7 @@ def _is_log(path: Path) -> bool:
 def _is_stray_secret(path: Path) -> bool:
     """Returns True if a file that is not a log or a result looks like a secret, such as a key from a data directory."""
     is_ours = _is_log(path) or path.name in ("results.json", "schedule.json")
-    return not is_ours and path.stat().st_size > 0 and sources.may_be_secret(path)
+    return not is_ours and path.stat().st_size > 0 and private_files.may_be_secret(path)
 
 
 def _secrets_in(folder: Path, recorded: Mapping[str, Path]) -> dict[str, str]:
@@ -145,7 +144,7 @@ def _parts_of(value: str) -> list[str]:
     """Returns the parts of a secret that a server may log separately, such as the password in a login."""
     if "PRIVATE KEY" in value:
         return list(secret_detection.key_lines(value))
-    return list(compose_secrets.to_mask({"secret": value}, {}).get("secret", ()))
+    return list(secret_detection.to_mask({"secret": value}).get("secret", ()))
 
 
 def _new_file(copy: Path, name: str) -> Path:

@@ -25,13 +25,14 @@ from msgspec.structs import replace
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services, own_settings
 from onethrone.harness.systems import notation, registry, services
+from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range
 from onethrone.plugins.applications.checker.run_part import ruled_out
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan
 from onethrone.plugins.applications.runs.http_client import VALUE, HttpRequest
 from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.leases.systems.from_options import pypi_programs
-from onethrone.plugins.system_files import schema, sources
+from onethrone.plugins.system_files import schema
 
 APPLICATIONS_MAX = 16
 REQUESTS = ("write", "list", "read")
@@ -260,7 +261,7 @@ def _command_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str |
         if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):
             yield "env", f"{name!r} is not a valid name for an environment variable"
     for name in application.files:
-        if name != "." and not sources.is_below(name):
+        if name != "." and not saved_copies.is_below(name):
             yield "files", f"each name must be a relative path inside the working directory, not {name!r}"
     try:
         pypi_programs(application.pypi)

@@ -28,13 +28,12 @@ from msgspec.structs import replace
 
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.util import masking
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.plugins.applications.plan.schema import COPIES, ApplicationPlan
 from onethrone.plugins.leases.systems.from_options import split_scripts_and_uploads
 from onethrone.plugins.leases.systems.required_files import RequiredFiles
-from onethrone.plugins.system_files import sources
 from onethrone.plugins.system_files.schema import is_application_file
 
 Applications = tuple[ApplicationPlan, ...]
@@ -191,7 +190,7 @@ def _with_copies(application: ApplicationPlan, folder: Path, prefix: Path) -> Ap
     for name, script in scripts.items():
         # A flat name with a prefix is safe in an archive, and keeps pytest from loading a `conftest.py` in a pack.
         copy = Path(COPIES, quote(f"{application.title}/{name}", safe="", errors="replace"))
-        if len(copy.name) > _NAME_BYTES_MAX or masking.has_secret(files.read(script, sources.BYTES_MAX)):
+        if len(copy.name) > _NAME_BYTES_MAX or masking.has_secret(files.read(script, saved_copies.BYTES_MAX)):
             continue
         (folder / COPIES).mkdir(parents=True, exist_ok=True)
         if not ((folder / copy).exists() and script.samefile(folder / copy)):
@@ -227,6 +226,6 @@ def changed_files(applications: Sequence[ApplicationPlan]) -> Iterator[str]:
         original = application.original
         folder = os.path.dirname(original["file"]) if "file" in original else original.get("folder")
         for name, path in application.files.items():
-            current = sources.text_of(Path(folder, name)) if folder and is_copy(path) else ""
-            if current and current != sources.text_of(Path(path)):
+            current = saved_copies.text_of(Path(folder, name)) if folder and is_copy(path) else ""
+            if current and current != saved_copies.text_of(Path(path)):
                 yield name

@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.plugins.compose.secrets import map_strings
+from onethrone.harness.util.secret_detection import map_strings
 from onethrone.plugins.kubernetes.cluster.kubectl import DEADLINE_S, Kubectl, KubectlFailed, Object
 from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
 

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 
 from onethrone.harness.util import masking
-from onethrone.plugins.compose import secrets
+from onethrone.harness.util.secret_detection import to_mask, words_in
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, Object
 from onethrone.plugins.kubernetes.cluster.manifests import from_json
 
@@ -27,7 +27,7 @@ def hide(objects: Sequence[Object]) -> None:
     """Masks the values of the Secrets among `objects`, except for the objects' own names, which logs need."""
     names = [each["metadata"].get(key) for each in objects for key in ("name", "namespace")]
     for key, value in (item for each in objects if each["kind"] == "Secret" for item in _values(each)):
-        texts = secrets.to_mask({key: value}, {"names": [*names, *_DEFAULT_PASSWORDS]}).get(key, set())
+        texts = to_mask({key: value}, words_in([*names, *_DEFAULT_PASSWORDS])).get(key, set())
         if "\n" in value.strip() and "PRIVATE KEY" not in value:
             texts.discard(value)  # in a configuration file, only the passwords and keys are secret
         masking.hide(texts.difference(names))

@@ -13,11 +13,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness import Message, Option, Text
-from onethrone.harness.plan import secret_detection
-from onethrone.harness.util import masking
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util import masking, secret_detection
+from onethrone.harness.util.filesystem import files, private_files, saved_copies
 from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
-from onethrone.plugins.system_files import sources
 
 COPIES = "kubernetes.files"
 KUSTOMIZE_S = 60.0
@@ -75,9 +73,9 @@ def _texts_to_copy(path: Path) -> dict[Path, str]:
         texts = {Path("rendered.yaml"): _kustomized(path)}
     else:
         paths = files_in(path)
-        if any(file.name != ".helmignore" and sources.may_be_secret(file) for file in paths):
+        if any(file.name != ".helmignore" and private_files.may_be_secret(file) for file in paths):
             return {}
-        texts = {file.relative_to(path): sources.text_of(file) for file in paths}
+        texts = {file.relative_to(path): saved_copies.text_of(file) for file in paths}
     for text in texts.values():
         if not text or _SECRET_OBJECT.search(text) or secrets_in(text) or masking.has_secret(text.encode()):
             return {}

@@ -29,6 +29,7 @@ from onethrone.checker import catalog
 from onethrone.checker.model.schema import LookupTimes
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble, Port
+from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, out_of_range
 from onethrone.plugins.compose import file as compose_file
@@ -255,14 +256,14 @@ def store_problem(text: str) -> str | None:
 def _find_store(path: Path, name: str) -> Path:
     """Returns the absolute path of the lock service's file `name` for the lease file `path`, preferring its copy."""
     copied = _store_copy(path, name)
-    if sources.has_copies(path) and os.path.isfile(copied):
+    if saved_copies.has_copies(path) and os.path.isfile(copied):
         return copied.absolute()
     return (path.parent / name).absolute()
 
 
 def _store_copy(path: Path, name: str) -> Path:
     """Returns the path at which a copied lease file `path` keeps its copy of the lock service's file `name`."""
-    return sources.folder_of(path) / STORE_COPY / Path(name).name
+    return saved_copies.folder_of(path) / STORE_COPY / Path(name).name
 
 
 def store_of(document: Document, settings: Mapping[str, placeholders.Value] | None = None) -> str:
@@ -318,7 +319,7 @@ def _copy_with_compose_file(source: Path, target: Path, settings: Mapping[str, p
         schema.copy(source, target, settings)
     if compose := schema.compose_file_of(source, settings):
         if not notation.is_compose_file(source):
-            target = sources.copy_path(target, sources.compose_name(schema.document_of(target), settings))
+            target = saved_copies.copy_path(target, sources.compose_name(schema.document_of(target), settings))
             target.parent.mkdir(exist_ok=True)
         compose_file.read(compose).copy.write(target)
 

@@ -30,11 +30,11 @@ from onethrone.harness import Option, UsageError
 from onethrone.harness.systems import notation, programs, registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program
 from onethrone.harness.systems.packages.uploads import IGNORED
+from onethrone.harness.util.filesystem.private_files import may_be_secret
 from onethrone.harness.util.formats.toml import Document
 from onethrone.plugins.images import reference
 from onethrone.plugins.leases.systems import file, stores
 from onethrone.plugins.leases.systems.required_files import RequiredFiles, is_script
-from onethrone.plugins.system_files.sources import may_be_secret
 
 Result = TypeVar("Result")
 

@@ -29,7 +29,8 @@ from pathlib import Path
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.filesystem import provenance
-from onethrone.plugins.system_files.sources import JAVASCRIPT, may_be_secret, text_of
+from onethrone.harness.util.filesystem.private_files import JAVASCRIPT, may_be_secret
+from onethrone.harness.util.filesystem.saved_copies import text_of
 
 PATHS_MAX = 200
 """Once this many paths are collected, the files that scripts mention are no longer added."""

@@ -13,8 +13,9 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
+from onethrone.harness.util.filesystem import private_files
 from onethrone.harness.util.masking import masked
-from onethrone.plugins.compose import copies, file, mounts
+from onethrone.plugins.compose import copies, file
 from onethrone.plugins.compose.file import Project
 from onethrone.plugins.images.containers import HealthCheck, Volume, VolumeFile
 
@@ -286,7 +287,7 @@ def test_the_machines_of_a_swarm_each_get_an_empty_folder_for_a_missing_one(tmp_
 
 
 def test_the_home_folders_that_exist_stay_refused() -> None:
-    assert all(mounts.why_forbidden(str(home)) for home in (Path.home(), *Path("/home").glob("*")))
+    assert all(private_files.why_forbidden(str(home)) for home in (Path.home(), *Path("/home").glob("*")))
 
 
 DEEP = f"x-deep: {'[' * 1100}{']' * 1100}\n"

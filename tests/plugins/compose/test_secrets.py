@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from onethrone.harness.util import secret_detection
 from onethrone.harness.util.masking import Mask
 from onethrone.plugins.compose import secrets
 
@@ -57,7 +58,7 @@ PROJECT = {"services": {"etcdnode01": {"image": "postgres"}}, "secrets": {"db": 
 )
 def test_only_the_secret_parts_are_masked(entry: str, hidden: str, shown: str) -> None:
     name, _, value = entry.partition("=")
-    assert not secrets.is_harmless(name, value, ())
+    assert not secret_detection.is_harmless(name, value, ())
     mask = Mask(secrets.to_mask({name: value}, PROJECT).get(name, ()))
     assert [mask.text(part) for part in hidden.split()] == ["*" * len(part) for part in hidden.split()]
     assert mask.text(shown) == shown
@@ -66,4 +67,4 @@ def test_only_the_secret_parts_are_masked(entry: str, hidden: str, shown: str) -
 @pytest.mark.parametrize("entry", ["DATA_PATH=/var/lib/postgres15", f"APP_VERSION={'3f' * 20}", "NODE_NAME=broker0001"])
 def test_a_setting_with_digits_is_harmless(entry: str) -> None:
     name, _, value = entry.partition("=")
-    assert secrets.is_harmless(name, value, ())
+    assert secret_detection.is_harmless(name, value, ())

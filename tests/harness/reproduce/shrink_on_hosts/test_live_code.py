@@ -22,6 +22,7 @@ from onethrone.harness.reproduce.shrink_on_hosts import pytest_file
 from onethrone.harness.results import packed_run, shrink_file
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
+from onethrone.harness.util.filesystem import saved_copies
 from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.system_files import schema, sources
 from tests.support.paths import HISTORIES, TESTS
@@ -68,7 +69,7 @@ def code_for(options: Any) -> str:
             assert copy.document["services"]["a"]["image"] == "x:nightly"
             return str(copy.trees)
         if system.is_file():
-            paths += [sources.find(system, name) for name in sources.names(schema.document_of(system))]
+            paths += [saved_copies.find(system, name) for name in sources.names(schema.document_of(system))]
         return f"{Path.cwd()} {[path.read_text() for path in paths]}"
 
 

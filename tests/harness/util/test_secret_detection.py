@@ -9,8 +9,8 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from onethrone.harness.plan import secret_detection
-from onethrone.plugins.system_files import sources
+from onethrone.harness.util import secret_detection
+from onethrone.harness.util.filesystem import private_files
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 PEM, DER = (
@@ -108,4 +108,13 @@ def test_source_code_has_a_secret_only_in_quotes() -> None:
 )
 def test_a_key_is_recognized_by_its_content(tmp_path: Path, name: str, content: bytes, is_secret: bool) -> None:
     (tmp_path / name).write_bytes(content)
-    assert sources.may_be_secret(tmp_path / name) is is_secret
+    assert private_files.may_be_secret(tmp_path / name) is is_secret
+
+
+@pytest.mark.parametrize(
+    "text", ["redis-cli -h db -a tiger", "sentinel auth-pass main tiger", "CREATE USER me PASSWORD 'tiger'"]
+)
+def test_a_clear_secret_is_also_kept_out_of_the_results(text: str) -> None:
+    assert secret_detection.suggests_secret("SETUP", text)
+    assert not secret_detection.is_harmless("SETUP", text, secret_detection.words_in(text))
+    assert "tiger" in secret_detection.to_mask({"SETUP": text})["SETUP"]
