@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from onethrone.declarations.systems import InstalledFile, SystemLoader
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.systems.interface import System
+    from onethrone.harness.systems.packages.source import ProgramSource
     from onethrone.nemesis.fault_types.interface import FaultType
 
 
@@ -66,6 +67,8 @@ class Plugin(Declaration):
     """Systems under test, which `--system NAME` selects. Each is a class or a system file."""
     system_loaders: tuple[SystemLoader[type[System]], ...] = ()
     """Ways to make a system from the user's file or folder."""
+    program_sources: tuple[Named[ProgramSource], ...] = ()
+    """Places that programs are fetched from. Each name becomes a key in a system file's `[programs]`."""
 
     # ---- Runs
 

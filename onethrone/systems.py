@@ -69,11 +69,11 @@ from onethrone.harness.systems.reports import (
     StoredState,
     UnreadableLine,
 )
+from onethrone.harness.systems.sandbox import HealthCheck
 from onethrone.harness.systems.services import service
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.workloads.interface import (
-    Application,
     BurstLimits,
     ClientError,
     ClientNotStarted,
@@ -84,10 +84,10 @@ from onethrone.harness.workloads.interface import (
     OperationFailed,
     OutcomeUnknown,
     RegisterClient,
+    RoutedClient,
     SocketLike,
 )
 from onethrone.plugins.attach.system import ConfiguredServers, RunningServer, SupportsAttach
-from onethrone.plugins.images.containers import HealthCheck
 from onethrone.plugins.incidents.log_formats import (
     LogFormat,
     MessageReader,
@@ -101,7 +101,6 @@ from onethrone.plugins.pypi.pypi import PyPIArchive, fetch_release, list_release
 
 __all__ = [
     "RAFT",
-    "Application",
     "BurstLimits",
     "CandidateReport",
     "CandidateTraits",
@@ -150,6 +149,7 @@ __all__ = [
     "RegisterClient",
     "ReportedError",
     "Role",
+    "RoutedClient",
     "RunningServer",
     "ServerAccess",
     "ServerNames",

@@ -25,14 +25,6 @@ DEADLINE_S = 300.0
 PART_BYTES = 4 << 20
 """Bytes of an upload that are in memory at a time."""
 
-_TRY_CONTAINER = """
-exec 2>&1
-at=$1; while ! test -d "$at"; do at=$(dirname -- "$at"); done
-at=$(mktemp -d -p "$at" .onethrone-XXXXXX) && cd "$at" && mkdir lower upper work root || exit 0
-unshare --mount --uts --ipc --pid --fork --mount-proc \\
-    mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work,userxattr overlay root 2>&1 | head -n 1
-rm -rf "$at"
-"""
 
 Answer = TypeVar("Answer")
 
@@ -89,9 +81,9 @@ class ProgramStore:
         """Checks that `user` can run each program in `names`. See `programs_on_host.check` for the arguments."""
         return self._request("check", ProgramCheck, user=user, prefixes=prefixes, names=names)
 
-    def why_no_containers(self) -> str | None:
-        """Tries to create a container's namespaces and overlay mount. Returns the error, or None if that works."""
-        return self._folder.run(_TRY_CONTAINER)[:300] or None
+    def run(self, script: str) -> str:
+        """Runs a shell script as root, with the store's folder as `$1`, and returns its output."""
+        return self._folder.run(script)
 
     def clean(self) -> list[str]:
         """Remove the trees that no run uses, and return their names."""

@@ -453,7 +453,7 @@ def _system_problems(system: System, plan: Plan) -> list[Problem]:
     if plan.hosts.spares and (why := why_fixed_members(plan, system)):
         result.append(Problem("hosts", "spares", f"spare hosts cannot be used: {why}"))
     # In the user's own system file, `start` decides who votes, so `observers` is a declaration like its `learners`.
-    is_own_file = registry.file_of(plan.system) and not (registry.in_catalog(plan.system) or profile.lease)
+    is_own_file = registry.file_of(plan.system) and not (registry.is_installed_file(plan.system) or profile.lease)
     if plan.ensemble.observers and not (profile.features.observers or (is_own_file and not profile.replication)):
         result.append(Problem("ensemble", "observers", f"{profile.name} does not support observers"))
     result += [Problem("", "system", message) for message in _role_problems(profile, plan)]

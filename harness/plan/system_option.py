@@ -20,7 +20,7 @@ OPTION = Option("system")
 
 def apply(plan: Plan, text: str, where: Text = OPTION) -> Plan:
     """Returns the plan with the system (or mixed cluster) that a --system value names. Raises UsageError."""
-    registry.refuse_kubernetes(text)
+    registry.refuse_unsupported(text)
     with _in_option(text, where):
         ensemble = notation.parse_ensemble(text)
     return with_ensemble(plan, ensemble, where)

@@ -350,7 +350,7 @@ def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
     if name in _NEVER_WORDS or (name == "user" and setting != "nobody"):
         return False
     is_word = isinstance(setting, str) and _WORD.fullmatch(setting) is not None
-    return is_word and registry.in_catalog(system.partition("@")[0]) and "," not in system
+    return is_word and registry.is_installed_file(system.partition("@")[0]) and "," not in system
 
 
 def _depends_on_settings(description: Path, *, is_store: bool = False) -> bool:
@@ -566,8 +566,8 @@ def _effect_of(program: Program) -> str | None:
     """Describes what fetching a program does on this machine, or returns None if it does no more than download."""
     if program.upload and not left_out.items_in(program.upload):
         return f"{os.path.realpath(program.upload)} is uploaded to each host, unless the settings choose another path"
-    if program.pypi:
-        return f"pip may run the build scripts of {program.pypi} and its dependencies on this machine"
+    if program.origin_in("pypi"):
+        return f"pip may run the build scripts of {program.origin_in('pypi')} and its dependencies on this machine"
     return None
 
 

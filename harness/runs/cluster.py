@@ -33,13 +33,12 @@ from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
-from onethrone.harness.systems.services import containers_by_host, describe_service, shared_volumes
+from onethrone.harness.systems.sandbox import Sandbox, classes_of
+from onethrone.harness.systems.services import describe_service, sandboxes_by_host
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import POD, RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.images import container_sysctls, static_addresses
-from onethrone.plugins.images.containers import Container
 from onethrone.plugins.kubernetes.cluster.hosts import PodHosts, pod_hosts
 
 LOGIN_S = 3.0
@@ -179,10 +178,9 @@ def _open_machines(plan: Plan, progress: Progress, keep: bool) -> Iterator[Conne
         ports = () if plan.is_attached or is_new_lab else system_of(plan).profile().ports
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
-        containers = {} if plan.is_attached else containers_by_host(system_of(plan), hosts.names, services)
-        static = {host: container.addresses for host, container in containers.items() if registry.is_lab(spec)}
-        static_addresses.assign(remotes, static)
-        _set_sysctls(remotes, containers, progress, is_lab=registry.is_lab(spec))
+        sandboxes = {} if plan.is_attached else sandboxes_by_host(system_of(plan), hosts.names, services)
+        static = {host: sandbox.traits.addresses for host, sandbox in sandboxes.items() if registry.is_lab(spec)}
+        _prepare_sandboxes(remotes, sandboxes, progress, is_lab=registry.is_lab(spec))
         power_command = (
             PowerCommand(tuple(shlex.split(plan.hosts.power_command)))
             if plan.hosts.power_command
@@ -228,10 +226,8 @@ def spec_with_services(plan: Plan) -> HostSpec:
         names = (*all_hosts(plan), *service_hosts(plan, system).values())
         return replace(registry.parse(f"{spec.scheme}:{len(names)}"), names=names)
     needs = [f"a host for {describe_service(service)}" for service in services]
-    for host in spec.names:
-        needs += [f"the shared volume {volume.target}" for volume in shared_volumes(system.server(host))]
-    for container in containers_by_host(system, spec.names).values():
-        needs += [f"the address {address}" for address in container.addresses]
+    for sandbox in sandboxes_by_host(system, spec.names).values():
+        needs += sandbox.traits.lab_needs
     if needs:
         raise UsageError(
             f"only a lab created for this run can provide {join_names(list(dict.fromkeys(needs)))}",
@@ -286,16 +282,12 @@ def _reach(
     return reachability.probe(remotes, hosts, ports, privilege, network=plan.network, addresses=plan.addresses)
 
 
-def _set_sysctls(
-    remotes: Mapping[str, Remote], containers: Mapping[str, Container], progress: Progress, *, is_lab: bool
+def _prepare_sandboxes(
+    remotes: Mapping[str, Remote], sandboxes: Mapping[str, Sandbox], progress: Progress, *, is_lab: bool
 ) -> None:
-    """Applies each container's sysctls to its host in a lab. Elsewhere, warns that they are ignored."""
-    sysctls = {host: container.sysctls for host, container in containers.items()}
-    if is_lab:
-        for warning in container_sysctls.apply(remotes, sysctls):
+    for sandbox_class in classes_of(sandboxes):
+        for warning in sandbox_class.prepare_hosts(remotes, sandboxes, is_lab=is_lab):
             progress.announce(warning)
-    elif any(sysctls.values()):
-        progress.announce("`sysctls` is ignored, because Onethrone changes kernel settings only in a lab")
 
 
 def _refuse_unusable(reports: Sequence[HostReport]) -> None:

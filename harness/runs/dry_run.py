@@ -174,7 +174,7 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
     for service in system.profile().services:
         command = " ".join(service.shell_commands.get("start", "").replace("\\\n", "").split())
         command = f": {command or _one_line(service.argv)}" if with_commands or not spec.provisioned else "."
-        what = f": the image {service.container.image}" if service.container else command
+        what = f": {service.sandbox.traits.title}" if service.sandbox else command
         yield f"An extra host runs {describe_service(service)}{what}"
 
 

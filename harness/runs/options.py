@@ -156,7 +156,7 @@ def boot_compose_once(
             return str(first_boot.complete_lease_file(path, store, resources, display, check))
         return str(first_boot.complete_file(path, resources, display, settings, check))
 
-    return notation.with_files_of(registry.compose_file_in(system), complete)
+    return notation.with_files_of(registry.file_in_folder(system), complete)
 
 
 def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:

@@ -7,8 +7,7 @@
 1.  Each host gets the build for its own architecture and Python. It is sent only if the host does not have it yet.
 2.  Programs are checked as the user that runs them. One error lists the problems of all hosts.
 3.  The history records the origin and the hash of every fetched program, never the program itself.
-4.  The plan records the digest of every image from a registry, and the release of every package from PyPI, so a rerun
-    gets the same ones even if there are newer ones by then.
+4.  The plan records what each source resolved (`pins_of`), so a rerun gets the same files even if there are newer ones.
 5.  Of several new hosts that are alike and need the same programs, only the first is asked and checked.
 """
 
@@ -20,11 +19,13 @@ import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Annotated, TypeVar
 
 import msgspec
 
+from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness import DeadlinePassed, UsageError
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
@@ -33,14 +34,13 @@ from onethrone.harness.systems.interface import Program, ServerSpec, System
 from onethrone.harness.systems.oldest_releases import OldestRelease, version_in
 from onethrone.harness.systems.packages import program_cache
 from onethrone.harness.systems.packages.program_cache import ProgramTree, UnavailableProgram
-from onethrone.harness.systems.programs import SOURCES, fetched, requirements_of
+from onethrone.harness.systems.packages.source import FetchedProgram
+from onethrone.harness.systems.programs import find_source, request_for, source_of
+from onethrone.harness.systems.sandbox import classes_of
 from onethrone.harness.util.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.images import tools
-from onethrone.plugins.images.container_on_host import NOT_STARTED
-from onethrone.plugins.pypi import pypi
 
 HIDDEN = "The hosts cannot see your local files: lab hosts hide /tmp, /var/tmp, /home and /root."
 """The usual reason why a host lacks a program that the user has."""
@@ -62,14 +62,16 @@ Answer = TypeVar("Answer")
 class UnrunnableCommand(UsageError):
     """Servers have exited with one of UNRUNNABLE_CODES.  `last_lines` has each one's own message, by host."""
 
-    def __init__(self, last_lines: Mapping[str, str]) -> None:
+    def __init__(self, last_lines: Mapping[str, str], specs: Iterable[ServerSpec] = ()) -> None:
         hosts_of: dict[str, list[str]] = {}
         for host, line in last_lines.items():
             hosts_of.setdefault(line[:300], []).append(host)
         problem = "a program or library that the server needs is missing or not executable"
         remedy = f"{HIDDEN}\n  Install it system-wide on the hosts, or list it under [programs] in a system file."
-        if any(NOT_STARTED in line for line in hosts_of):
-            problem, remedy = "the container cannot run its command", "Check the entrypoint, the command and the user."
+        for spec in specs:
+            if spec.sandbox and any(spec.sandbox.start_error in line for line in hosts_of):
+                problem = f"the {spec.sandbox.noun} cannot run its command"
+                remedy = "Check the entrypoint, the command and the user."
         super().__init__(
             "\n".join(
                 f"{', '.join(hosts)}: {problem}" + (f": {line}" if line else "") for line, hosts in hosts_of.items()
@@ -79,7 +81,7 @@ class UnrunnableCommand(UsageError):
 
 
 class ProgramRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An entry of `programs` in the `run` op.  `source` is one of SOURCES, and `origin` its value.
+    """An entry of `programs` in the `run` op.  `source` and `origin` are those of the `Program`.
 
     The `sha256` of an image is its id.  Its `version` is its digest in the registry, if it came from one.
     """
@@ -93,12 +95,13 @@ class ProgramRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     original_sha256: str = ""
     """In a rerun, the hash that the same version had in the original run, if it was different."""
     installed: tuple[str, ...] = ()
-    """For a program from PyPI, every package in its folder as NAME==VERSION. `sha256` covers them all."""
+    """For a tree with several packages, each of them as NAME==VERSION. `sha256` covers them all."""
 
     @property
     def is_local(self) -> bool:
         """Whether the program exists only on this machine: an upload, or an image that is not from a registry."""
-        return self.source == "upload" or (self.source == "image" and not self.version)
+        source = find_source(self.source)
+        return self.source == "upload" or (source is not None and source.has_digests and not self.version)
 
 
 @dataclass
@@ -110,8 +113,8 @@ class HostPrograms:
     trees: dict[Program, ProgramTree] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
     """The environment variables with which commands find the programs."""
-    resolution: pypi.Resolution | None = None
-    """The releases that were installed for the programs from PyPI, if there are any."""
+    fetched: list[FetchedProgram] = field(default_factory=list)
+    """The request for each of the `trees`, from which the sources derive their pins."""
     twin: str | None = None
     """An identical host that answers in place of this one. This host has no links until `link_into` is called."""
 
@@ -143,17 +146,16 @@ def installed(
     system: System,
     directory: str,
     progress: Progress,
-    pins: Sequence[str] = (),
+    pins: Parts = NO_PARTS,
     *,
-    resolutions: Sequence[pypi.Resolution] = (),
     alike: bool = False,
-    in_pods: bool = False,
+    temporary_hosts: bool = False,
 ) -> Iterator[dict[str, HostPrograms]]:
     """Fetches, uploads and checks the system's programs, and yields them by host for the duration of the block.
 
-    `directory` holds the run folders on each host, and `pins` are the image digests in the plan's `images`.
-    `resolutions` are the plan's `packages`. `alike` says that the hosts were just created from the same files, and
-    `in_pods` that no upload outlives the run. Raises UnavailableProgram and HostError.
+    `directory` holds the run folders on each host, and `pins` are the plan's parts. `alike` says that the hosts were
+    just created from the same files, and `temporary_hosts` that no upload outlives the run. Raises UnavailableProgram
+    and HostError.
     """
     require_files(system, remotes)
     hosts = {
@@ -164,11 +166,11 @@ def installed(
         _assign_twins(hosts, system)
     with contextlib.ExitStack() as stack:
         fetching = {host: own for host, own in hosts.items() if any(program.is_fetched for program in own.programs)}
-        _fetch(fetching, pins, resolutions, stack)
-        _upload(fetching, progress, in_pods=in_pods)
+        _fetch(fetching, pins, stack)
+        _upload(fetching, progress, temporary_hosts=temporary_hosts)
         _check(hosts)
         _check_versions(remotes, hosts, system)
-        _check_containers({name: host for name, host in hosts.items() if system.server(name).container})
+        _check_sandboxes(hosts, system)
         yield hosts
 
 
@@ -180,17 +182,17 @@ def environment_with(
     hosts = {remote.name: HostPrograms(ProgramStore(remote, privilege, directory), programs)}
     with contextlib.ExitStack() as stack:
         if any(program.is_fetched for program in programs):
-            _fetch(hosts, (), (), stack)
+            _fetch(hosts, NO_PARTS, stack)
             _upload(hosts, Progress(quiet=True))
         _check(hosts)
         yield hosts[remote.name].environment
 
 
 def _needed(server: ServerSpec) -> Sequence[Program]:
-    """Returns the programs that a server needs on its host, including the runtime `crun` for a container."""
+    """Returns the programs that a server needs on its host, including the runtime of its sandbox."""
     programs = list(server.needed_programs)
-    if server.container:
-        programs.append(tools.for_hosts("crun"))
+    if server.sandbox:
+        programs.append(server.sandbox.runtime())
     return programs
 
 
@@ -202,7 +204,7 @@ def _assign_twins(hosts: Mapping[str, HostPrograms], system: System) -> None:
     first_with: dict[object, str] = {}
     for name, host in hosts.items():
         server = system.server(name)
-        needs = (tuple(host.programs), tuple(server.version_checks), bool(server.container))
+        needs = (tuple(host.programs), tuple(server.version_checks), type(server.sandbox))
         if (first := first_with.setdefault(needs, name)) != name:
             host.twin = first
 
@@ -217,29 +219,22 @@ def _ask_each(hosts: Mapping[str, HostPrograms], ask: Callable[[HostPrograms], A
     return {name: answers[host.twin or name] for name, host in hosts.items()}
 
 
-def _fetch(
-    hosts: Mapping[str, HostPrograms],
-    pins: Sequence[str],
-    resolutions: Sequence[pypi.Resolution],
-    stack: contextlib.ExitStack,
-) -> None:
+def _fetch(hosts: Mapping[str, HostPrograms], pins: Parts, stack: contextlib.ExitStack) -> None:
     """Fetches each host's programs for its platform into the local cache, and stores them in its `trees`."""
     platforms = _ask_each(hosts, lambda host: host.store.platform())
     trees: dict[tuple[object, program_cache.Platform], ProgramTree] = {}
     for host, platform in zip(hosts.values(), platforms.values(), strict=True):
-        requirements = tuple(requirements_of(host.programs))
         for program in (program for program in host.programs if program.is_fetched):
-            # One image for all its names, even if its tag moves now, and one tree for all packages from PyPI.
-            key = (requirements if program.pypi else program.image or program, platform)
+            source, request = source_of(program), request_for(program, platform, pins, host.programs)
+            # An origin is resolved once for all its names, even if its digest changes right now.
+            key = (program.origins if source.has_digests else frozenset(request.together), platform)
             if key not in trees:
-                fetching = fetched(program, platform, pins, beside=host.programs, resolutions=resolutions)
-                trees[key] = stack.enter_context(fetching)
+                trees[key] = stack.enter_context(source.fetched(request))
             host.trees[program] = trees[key]
-            if program.pypi:
-                host.resolution = pypi.Resolution.of(requirements, platform, trees[key].packages)
+            host.fetched.append(FetchedProgram(request, trees[key]))
 
 
-def _upload(hosts: Mapping[str, HostPrograms], progress: Progress, *, in_pods: bool = False) -> None:
+def _upload(hosts: Mapping[str, HostPrograms], progress: Progress, *, temporary_hosts: bool = False) -> None:
     """Uploads the fetched programs that each host does not have yet, showing progress, and links them there."""
 
     def missing(host: HostPrograms) -> list[ProgramTree]:
@@ -256,7 +251,7 @@ def _upload(hosts: Mapping[str, HostPrograms], progress: Progress, *, in_pods: b
         work.total = sum(archives[tree].stat().st_size for trees in needed.values() for tree in trees)
         if receivers := [name for name, trees in needed.items() if trees]:
             notice = f"uploading {work.total / 1e6:.0f} MB of programs to {join_names(receivers)}"
-            if not in_pods:
+            if not temporary_hosts:
                 path = hosts[receivers[0]].store.path
                 notice += f"; they stay in {path} for later runs, until `onethrone heal` removes them"
             progress.announce(notice)
@@ -293,11 +288,11 @@ def _search_paths(trees: Mapping[Program, ProgramTree]) -> dict[str, list[str]]:
     for program in sorted(trees, key=copies_elsewhere, reverse=True):
         tree = trees[program]
         top, root = f"{PROGRAM_LINKS}/{tree.name}", _root(program, tree)
-        if program.image or program.is_data:
+        if not _runs_on_host(program):
             continue
         if not program.upload:
             commands += [f"{top}/bin"]
-            modules += [top] if program.pypi else []
+            modules += [top] if _may_be_module(program) else []
         elif (tree.path / program.name).is_dir():
             commands += [f"{root}/bin", root]
             modules += [top] if (tree.path / program.name / "__init__.py").exists() else [root]
@@ -313,8 +308,8 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
     def problems_on(host: HostPrograms) -> list[tuple[str, str]]:
         problems = []
         for user, group in itertools.groupby(host.programs, lambda program: program.user):
-            programs = {program.name: program for program in group if not (program.image or program.is_data)}
-            lenient = {name: bool(program.pypi or program.debian) for name, program in programs.items()}
+            programs = {program.name: program for program in group if _runs_on_host(program)}
+            lenient = {name: _may_be_module(program) for name, program in programs.items()}
             checked = host.store.check(user, _search_paths(host.trees), lenient)
             host.environment = checked.environment
             for name, (code, detail) in checked.problems.items():
@@ -352,28 +347,38 @@ def _check_versions(remotes: Mapping[str, Remote], hosts: Mapping[str, HostProgr
         oldest.require(version_in(output), where=host)
 
 
-def _check_containers(hosts: Mapping[str, HostPrograms]) -> None:
-    """Raises UsageError if any of these hosts cannot start containers."""
-    reasons = _ask_each(hosts, lambda host: host.store.why_no_containers())
-    if unable := {name: why for name, why in reasons.items() if why}:
-        raise UsageError(
-            f"{', '.join(unable)}: cannot start containers: {next(iter(unable.values()))}",
-            remedy="Use a lab, or hosts with Linux 5.11 or later on which root has SYS_ADMIN.\n  "
-            "The hosts' files must not be on an overlay themselves: inside Docker, make /var/tmp a volume.",
-        )
+def _check_sandboxes(hosts: Mapping[str, HostPrograms], system: System) -> None:
+    """Raises UsageError if a host cannot start its server's sandbox."""
+    sandboxes = {name: sandbox for name in hosts if (sandbox := system.server(name).sandbox)}
+
+    def run_on_each(users: Mapping[str, HostPrograms], script: str) -> dict[str, str]:
+        return _ask_each(users, lambda host: host.store.run(script))
+
+    for sandbox_class in classes_of(sandboxes):
+        users = {name: hosts[name] for name, sandbox in sandboxes.items() if type(sandbox) is sandbox_class}
+        sandbox_class.check_hosts(partial(run_on_each, users))
 
 
 def _is_label(program: Program) -> bool:
     """Returns True if the program's name only labels an upload or a package, so it need not be a command or module."""
-    return bool(program.upload) or program.name.lower() in (
-        program.conda.lower(),
-        program.pypi.partition("[")[0].lower(),
-    )
+    return bool(program.upload) or program.name.lower() == _package(program).partition("[")[0].lower()
+
+
+def _package(program: Program) -> str:
+    return program.origin if program.is_fetched and not program.upload else ""
+
+
+def _runs_on_host(program: Program) -> bool:
+    return not program.is_data and (not program.is_fetched or source_of(program).has_commands)
+
+
+def _may_be_module(program: Program) -> bool:
+    return source_of(program).has_modules if program.is_fetched else bool(program.debian)
 
 
 def _problem_and_remedy(program: Program, code: str, detail: str) -> tuple[str, str]:
     """Returns the message and the advice for a program that failed its check. `code` is a key of `_PROBLEMS`."""
-    name, package = program.name, program.conda or program.pypi
+    name, package = program.name, _package(program)
     problem = _PROBLEMS[code].format(name=name, user=program.user, detail=detail)
     if code == "platform":
         return problem, f"Build {name} for the hosts."
@@ -405,23 +410,25 @@ def provenance(hosts: Mapping[str, HostPrograms]) -> list[ProgramRecord]:
     hosts_of: dict[ProgramRecord, list[str]] = {}
     for name, host in hosts.items():
         for program, tree in host.trees.items():
-            source = next(source for source in SOURCES if getattr(program, source))
-            origin = getattr(program, source)
-            version = pypi.version_in(tree, origin) if program.pypi else tree.version or program.version
-            record = ProgramRecord(program.name, source, origin, version, tree.sha256, installed=tree.packages)
+            version = source_of(program).version_in(tree, program)
+            record = ProgramRecord(
+                program.name, program.source, program.origin, version, tree.sha256, installed=tree.packages
+            )
             hosts_of.setdefault(record, []).append(name)
     return [msgspec.structs.replace(record, hosts=tuple(names)) for record, names in hosts_of.items()]
 
 
-def pins(hosts: Mapping[str, HostPrograms]) -> tuple[str, ...]:
-    """Returns `TAG@DIGEST` for each image tag that a registry resolved, for the plan's `images`."""
-    images = {(program.image, tree.version) for host in hosts.values() for program, tree in host.trees.items()}
-    return tuple(sorted(f"{image}@{digest}" for image, digest in images if image and digest and "@" not in image))
-
-
-def resolutions_of(hosts: Iterable[HostPrograms]) -> tuple[pypi.Resolution, ...]:
-    """Returns the releases from PyPI that were installed on these hosts, for the plan's `packages`."""
-    return tuple(dict.fromkeys(host.resolution for host in hosts if host.resolution))
+def pins_of(hosts: Iterable[HostPrograms], upgraded: Iterable[HostPrograms] = ()) -> Parts:
+    """Returns the parts to add to the plan so that a rerun gets the same programs, also in its `upgrade` faults."""
+    first = [one for host in hosts for one in host.fetched]
+    later = [one for host in upgraded for one in host.fetched]
+    sources = {request.program.source: source_of(request.program) for request, _ in (*first, *later)}
+    pins = NO_PARTS
+    for name, source in sources.items():
+        own_first = [one for one in first if one.request.program.source == name]
+        own_later = [one for one in later if one.request.program.source == name]
+        pins = pins.including(*source.pins(own_first, own_later))
+    return pins
 
 
 def recorded(run: Path) -> list[ProgramRecord]:
@@ -437,9 +444,10 @@ def with_original_hashes(records: Sequence[ProgramRecord], original_run: Path) -
     originals = recorded(original_run)
 
     def release(record: ProgramRecord, among: Sequence[ProgramRecord]) -> object:
-        if record.source == "pypi":  # its hash also changes with the versions of the programs that share its tree
+        source = find_source(record.source)
+        if source and source.shares_tree:  # its hash also changes with the versions of the other programs in it
             return record.name, {(other.name, other.version) for other in among if other.sha256 == record.sha256}
-        return record.name, "" if record.source == "image" else record.version
+        return record.name, "" if source and source.has_digests else record.version
 
     def original_sha256(record: ProgramRecord) -> str:
         hashes = [old.sha256 for old in originals if release(old, originals) == release(record, records)]
@@ -450,11 +458,6 @@ def with_original_hashes(records: Sequence[ProgramRecord], original_run: Path) -
 
 def describe(program: Program) -> str:
     """Returns a phrase for a dry run about how a host gets the program, such as "must already have java"."""
-    if program.upload:
-        return f"receives {program.name}, uploaded from {program.upload}"
-    if program.image:
-        return f"receives the image {program.image}"
     if program.is_fetched:
-        package = f"{program.conda or program.pypi} {program.version}".strip()
-        return f"receives {program.name} from the {'conda-forge' if program.conda else 'PyPI'} package {package}"
+        return f"receives {source_of(program).describe(program)}"
     return f"must already have {program.name}" + (f" (Debian package {program.debian})" if program.debian else "")

@@ -421,17 +421,15 @@ class _Run:
                     with_services,
                     plan.hosts.directory,
                     progress,
-                    plan.images or (),
-                    resolutions=plan.packages or (),
+                    plan.parts,
                     alike=cluster.alike,
-                    in_pods=plan.kubernetes.enabled,
+                    temporary_hosts=plan.kubernetes.enabled,
                 ) as installed,
                 Releases(plan, ensemble, cluster, progress) as releases,
             ):
                 upgraded = [host for release in releases.fetch(schedule.faults) for host in release.programs.values()]
-                images, packages = programs.pins(installed), programs.resolutions_of([*installed.values(), *upgraded])
-                if images or packages:
-                    save_plan(plan.replace(images=images or plan.images, packages=packages or None), folder)
+                if pins := programs.pins_of(installed.values(), upgraded):
+                    save_plan(plan.replace(parts=plan.parts.including(*pins)), folder)
                 ready_cluster = dataclasses.replace(cluster, capabilities=capabilities, programs=installed)
                 with contextlib.closing(Recorder(folder.history)) as recorder:
                     self._deploy(_Setup(ready_cluster, system, ensemble, directory, faults, releases), recorder)

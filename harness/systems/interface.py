@@ -44,10 +44,10 @@ from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness.systems.members import Reconfiguration
 from onethrone.harness.systems.oldest_releases import OldestRelease
+from onethrone.harness.systems.packages.program import Program as Program  # noqa: PLC0414 - part of this interface
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
-from onethrone.harness.workloads.interface import Application, Clients, Connect
-from onethrone.plugins.images import container_on_host
-from onethrone.plugins.images.containers import Condition, Container, HealthCheck
+from onethrone.harness.systems.sandbox import HealthCheck, Sandbox
+from onethrone.harness.workloads.interface import Clients, Connect, RoutedClient
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
@@ -368,7 +368,7 @@ class ClientSpec:
             read must be as durable as an acknowledged write. If not, losing it only violates `linearizable-reads`.
         lightweight: Whether the system can take the full default rate: 20 writes a second, and up to 15 reads a second
             on each server. With False, the default is 10 operations a second.
-        application: An extra client that finds the primary the way an application would.
+        routed: An extra client that finds the primary the way an application would.
         without: The hosts that get no clients, in addition to the witnesses in `Profile.roles`.
     """
 
@@ -378,7 +378,7 @@ class ClientSpec:
     leader_reads: bool = False
     committed_reads: bool = False
     lightweight: bool = True
-    application: Application | None = None
+    routed: RoutedClient | None = None
     without: Collection[str] = ()
 
 
@@ -585,41 +585,6 @@ class Command:
 
 
 @dataclass(frozen=True)
-class Program:
-    """A command or library that a server needs. Give at most one source. Without one, the hosts must have it installed.
-
-    Attributes:
-        name: The command or Python module that is checked on the hosts. For a program that is not fetched, this may be
-            an absolute path.
-        conda: Its package on conda-forge.
-        pypi: Its project on PyPI, optionally with extras, as in "patroni[etcd3]".
-        upload: The absolute path of a file or folder on the controller.
-        debian: Its Debian package. The harness never installs it, but suggests it if the program is missing on a host.
-        image: Its container image, or the absolute path of an image archive.
-        version: The release to fetch. If empty, the newest release at the time of the first fetch is used.
-        user: The user that runs it.
-        is_data: Whether it is only data for the hosts, like the source of a volume. Data is not added to search paths.
-        build: The command that builds its image. It is suggested if the image cannot be found.
-    """
-
-    name: str
-    conda: str = ""
-    pypi: str = ""
-    upload: str = ""
-    debian: str = ""
-    version: str = ""
-    user: str = "root"
-    image: str = ""
-    is_data: bool = False
-    build: str = ""
-
-    @property
-    def is_fetched(self) -> bool:
-        """Whether the harness installs the program on the hosts."""
-        return bool(self.conda or self.pypi or self.upload or self.image)
-
-
-@dataclass(frozen=True)
 class StateFiles:
     """The files in which a server persists its epochs and votes.
 
@@ -680,6 +645,10 @@ because they are searched for on the hosts. For example, `(("became leader", "te
 """
 
 
+Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
+"""What a server or service must have reached before another one starts."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Startup:
     """When a server or service starts. The fields have the same meaning as in a Compose file.
@@ -688,7 +657,7 @@ class Startup:
         name: The name that `depends_on` uses for it. Default: its host.
         depends_on: The condition that each named server or service must meet before the first start. Restarts do not
             wait.
-        healthcheck: A command that runs repeatedly on its host while it is up. Default: its container's health check.
+        healthcheck: A command that runs repeatedly on its host while it is up. Default: its sandbox's health check.
         restart: The restart policy for when it exits on its own: `no`, `always`, `unless-stopped`, `on-failure` or
             `on-failure:COUNT`. Once the cluster has formed, a server's exit violates `no-crash` regardless of the
             policy.
@@ -760,12 +729,10 @@ class ServerSpec:
         check_log: A command that prints one line to explain why the server's log is incomplete (a missing file, for
             example), or prints nothing. It runs after a failed start, and at the end of a run.
         shell_commands: For a server from a system file, its commands by key. `--dry-run` shows them.
-        container: The container that the server runs in, if any. Its image and the sources of its volumes are added to
-            `programs`. Leave `Command.argv` empty to run the container's own entrypoint and command; any other value
-            replaces both. `Command.env` is added to its environment, and `Command.cwd` must be `Node.directory`. A
-            supervisor (`Command.takes_wrappers`) stays on the host and starts the container itself. All other commands
-            also run on the host, and can use `containers.exec_command` to run something in the container. With
-            `data_dir="container/data"`, faults affect the container's volumes and its writable layer.
+        sandbox: What the server runs in, if anything, such as a `Container` of the plug-in `images`. Leave
+            `Command.argv` empty to run the sandbox's own command. `Command.env` is added to its environment, and
+            `Command.cwd` must be `Node.directory`. A supervisor (`Command.takes_wrappers`) stays on the host and starts
+            the sandbox itself. All other commands also run on the host.
         aliases: Extra DNS names for the host, such as those of a Compose service. Several hosts may share a name.
         startup: What the server waits for before it starts, and its restart policy.
         version_checks: The `OldestRelease` entries whose `command` must run on the host, because the installed version
@@ -804,7 +771,7 @@ class ServerSpec:
     poller: ServerSpec | None = None
     shell_commands: Mapping[str, str] = field(default_factory=dict)
     check_log: Sequence[str] = ()
-    container: Container | None = None
+    sandbox: Sandbox | None = None
     aliases: Sequence[str] = ()
     startup: Startup = field(default_factory=Startup)
     version_checks: Sequence[OldestRelease] = ()
@@ -813,27 +780,26 @@ class ServerSpec:
 
     @property
     def argv(self) -> list[str]:
-        """The full command line that the host executes: the wrappers, the container's launcher if any, and the command.
+        """The full command line that the host executes: the wrappers, the sandbox's launcher if any, and the command.
 
         A command that `takes_wrappers` comes first instead, with the wrappers as its arguments.
         """
         wrappers = [word for wrapper in self.wrappers for word in wrapper]
         if self.command.takes_wrappers:
             return [*self.command.argv, *wrappers]
-        launcher = container_on_host.launcher(self.command.cwd, "run") if self.container else []
+        launcher = self.sandbox.launcher(self.command.cwd) if self.sandbox else []
         return [*wrappers, *launcher, *self.command.argv]
 
     @property
     def needed_programs(self) -> Sequence[Program]:
-        """The programs to fetch or check for this server: `programs`, plus the container's image and volume sources.
+        """The programs to fetch or check for this server: `programs`, plus those of its sandbox.
 
-        Without `programs` and a container, this is the program in `command`, unless that is in `files` or on every
+        Without `programs` and a sandbox, this is the program in `command`, unless that is in `files` or on every
         host.
         """
-        if container := self.container:
-            own = [Program(container.name, image=container.image, build=container.build)]
-            own += [Program(name, upload=source, is_data=True) for name, source in container.uploads().items()]
-            return list({program.name: program for program in [*own, *(self.programs or ())]}.values())
+        if self.sandbox:
+            programs = [*self.sandbox.programs(), *(self.programs or ())]
+            return list({program.name: program for program in programs}.values())
         if self.programs is not None:
             return self.programs
         name = self.command.argv[0] if self.command.argv else "sh"
@@ -849,7 +815,7 @@ class ServerSpec:
         Raises:
             UsageError: A file is not available, such as the program of a release.
         """
-        files = {**self.files, **(self.container.files(self.command.env) if self.container else {})}
+        files = {**self.files, **(self.sandbox.files(self.command.env) if self.sandbox else {})}
         return {path: content() if callable(content) else content for path, content in files.items()}
 
 

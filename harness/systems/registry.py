@@ -67,7 +67,7 @@ def names() -> tuple[str, ...]:
     return tuple(sorted({DEFAULT, *listed}))
 
 
-def in_catalog(name: str) -> bool:
+def is_installed_file(name: str) -> bool:
     """Returns True if this is the name of a system file that comes with a plug-in."""
     return name in _files()
 
@@ -129,7 +129,7 @@ def member_hosts(name: str) -> tuple[str, ...]:
         return ()
 
 
-def compose_file_in(name: str) -> str:
+def file_in_folder(name: str) -> str:
     """Returns the path of the system's file if `name` is a folder that has one, and otherwise `name` itself.
 
     The name of an installed system is never taken for a folder. Raises UsageError if the name is clearly the path of a
@@ -141,7 +141,7 @@ def compose_file_in(name: str) -> str:
     for file in nouns:
         if os.path.isfile(path := os.path.join(name, file)):
             return path
-    refuse_kubernetes(name)
+    refuse_unsupported(name)
     if nouns and os.path.isdir(name) and (name.startswith((".", "/")) or name.endswith("/")):
         raise UsageError(
             f"found no {' or '.join(dict.fromkeys(nouns.values()))} in this folder (looked for {', '.join(nouns)})",
@@ -151,7 +151,7 @@ def compose_file_in(name: str) -> str:
     return name
 
 
-def refuse_kubernetes(text: str, folder: Path = Path()) -> None:
+def refuse_unsupported(text: str, folder: Path = Path()) -> None:
     """Raises UsageError if the user named a file or folder that has to be tested in another way than as a system.
 
     `text` is a value of `--system`, which may list several systems. Relative paths in it are resolved against `folder`.
@@ -342,13 +342,13 @@ def log_format(name: str) -> LogFormat:
     formats = {known.name: known for known in log_formats()}
     if name in formats:
         return formats[name]
-    if name.endswith(FILE) or in_catalog(name):
+    if name.endswith(FILE) or is_installed_file(name):
         from onethrone.plugins.system_files import log_format as toml_format
 
-        return toml_format.load(file_of(name) or Path(name), run_as=name if in_catalog(name) else "")
+        return toml_format.load(file_of(name) or Path(name), run_as=name if is_installed_file(name) else "")
     if ":" in name and issubclass(plug_in := load(name), SupportsImport):
         return plug_in.log_format()
-    refuse_kubernetes(name)
+    refuse_unsupported(name)
     raise UsageError(
         f"the logs of {name!r} cannot be imported",
         remedy=f"Use one of {', '.join(sorted(formats))}, a system file (TOML), or a plug-in that implements "

@@ -2,11 +2,6 @@
 
 A system lists its services in `Profile.services`.  The plan's hosts are those of the servers alone, so
 three members and two services are `lab:3`.  A run adds a host for each service, named after it (`host_of`).
-
-From a Compose file:
-
-    Profile(..., services=[from_compose(one, directory) for one in others])
-    ServerSpec(..., startup=startup_of(member))
 """
 
 from __future__ import annotations
@@ -18,12 +13,11 @@ from dataclasses import replace
 from typing import Any, get_args
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Command, Profile, Program, ServerSpec, Startup, System
+from onethrone.harness.systems.interface import Command, Condition, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.reports import ServerReport
+from onethrone.harness.systems.sandbox import HealthCheck, Sandbox
 from onethrone.nemesis.faults import FAULT_TYPES
-from onethrone.plugins.images import config
-from onethrone.plugins.images.containers import Condition, Container, HealthCheck, Service, Volume, exec_command
 
 LOG = "service.log"
 ONLY_SERVERS = "this fault type can only target a server, not a supporting service"
@@ -64,83 +58,35 @@ def service(argv: Sequence[str], directory: str, startup: Startup, env: Mapping[
 
 
 def host_of(name: str) -> str:
-    """Returns the host name for a service or a Compose member, which is its own name unless that is reserved."""
+    """Returns the host name for a service or a named member, which is its own name unless that is reserved."""
     return f"{name}-1" if name in ("controller", "nemesis") else name  # these two are processes of every history
 
 
 def describe_service(spec: ServerSpec) -> str:
-    """Returns how messages refer to a service, such as "the service proxy" or "the application shop"."""
-    return f"the {'application' if spec.is_application else 'service'} {spec.startup.name}"
-
-
-def startup_of(one: Service) -> Startup:
-    """Returns the `ServerSpec.startup` for a Compose service, whether or not it is a cluster member."""
-    return Startup(name=one.name, depends_on=one.depends_on, restart=one.restart)
-
-
-def from_compose(one: Service, directory: str) -> ServerSpec:
-    """Returns the entry in `Profile.services` for a Compose service that is not a cluster member."""
-    ports = one.published_ports or one.ports
-    return replace(
-        service((), directory, startup_of(one)),
-        container=one.container,
-        aliases=(one.name, *one.aliases),
-        client_port=ports[0] if len(ports) == 1 else 0,
-        published_ports=one.published_ports,
-    )
+    """Returns how messages refer to a service, such as "the service proxy"."""
+    return f"the {spec.startup.noun} {spec.startup.name}"
 
 
 def health_check(spec: ServerSpec, trees: Mapping[Program, ProgramTree]) -> HealthCheck | None:
     """Returns the health check of a server or service, with a command that runs on its host, or None if it has none.
 
-    The check comes from `startup`, the container, or the image, in that order. `trees` are the spec's fetched programs.
+    The check comes from `startup`, or else from the sandbox. `trees` are the spec's fetched programs.
     Raises UnavailableProgram.
     """
-    container = spec.container
-    if spec.startup.healthcheck or container is None:
+    if spec.startup.healthcheck or spec.sandbox is None:
         return spec.startup.healthcheck
-    images = (config.read(tree).config for program, tree in trees.items() if program.name == container.name)
-    check = container.healthcheck or next(map(_image_health_check, images), None)
-    return replace(check, test=exec_command(spec.command.cwd, check.test)) if check and check.test else None
+    return spec.sandbox.health_check(spec.command.cwd, trees)
 
 
-def _image_health_check(image: config.ImageConfig) -> HealthCheck:
-    """Converts an image's HEALTHCHECK, filling in Docker's defaults. Its `test` is empty if the image has none."""
-    own, usual = image.healthcheck or config.Healthcheck(), HealthCheck(test=())
-    kind, *words = own.test or ["NONE"]
-    return HealthCheck(
-        test={"CMD": words, "CMD-SHELL": [*(image.shell or ("/bin/sh", "-c")), *words]}.get(kind, ()),
-        interval_s=own.interval / 1e9 or usual.interval_s,
-        timeout_s=own.timeout / 1e9 or usual.timeout_s,
-        retries=own.retries or usual.retries,
-        start_period_s=own.start_period / 1e9,
-    )
-
-
-def shared_volumes(spec: ServerSpec) -> list[Volume]:
-    """Returns the container's named volumes, which it shares with other hosts. Faults never change their content."""
-    if not spec.container:
-        return []
-    return [volume for volume in spec.container.volumes if volume.name]
-
-
-def containers_by_host(system: System, hosts: Sequence[str], services: Sequence[str] = ()) -> dict[str, Container]:
-    """Returns the container of each of the hosts that has one. `services` are the hosts of the system's services."""
+def sandboxes_by_host(system: System, hosts: Sequence[str], services: Sequence[str] = ()) -> dict[str, Sandbox]:
+    """Returns the sandbox of each of the hosts that has one. `services` are the hosts of the system's services."""
     whole = WithServices(system, services)
-    return {host: container for host in hosts if (container := whole.server(host).container)}
+    return {host: sandbox for host in hosts if (sandbox := whole.server(host).sandbox)}
 
 
 def why_no_data_faults(spec: ServerSpec) -> str | None:
     """Returns why disk and data faults might miss the server's data, or None if nothing suggests that they would."""
-    if not spec.container:
-        return None
-    written = [volume for volume in spec.container.volumes if not (volume.read_only or volume.tmpfs)]
-    if written and all(volume.name for volume in written):
-        return (
-            f"the server's data may be in {written[0].target}, which it shares with other services; give the server "
-            "its own volume"
-        )
-    return None
+    return spec.sandbox.traits.why_no_data_faults if spec.sandbox else None
 
 
 def check(servers: Mapping[str, ServerSpec], services: Sequence[ServerSpec]) -> None:
@@ -193,11 +139,11 @@ def uses(user: ServerSpec, used: ServerSpec) -> bool:
 
     The configuration is searched because a refused connection or a datagram would leave no trace at run time.
     """
-    if used.is_application:  # its name may well be that of a database or a user, too
+    if used.startup.after_leader:  # its name may well be that of a database or a user, too
         return False
     texts = [*user.command.argv, *user.command.env.values()]
-    if container := user.container:
-        texts = [*(container.entrypoint or ()), *(container.command or ()), *container.environment.values()]
+    if user.sandbox:
+        texts = list(user.sandbox.traits.configuration)
     words = {part for word in _NAME.findall(" ".join(texts)) for part in (word, word.partition(".")[0])}
     return used.startup.name in user.startup.depends_on or not words.isdisjoint(used.aliases)
 

@@ -186,7 +186,7 @@ class Clients(Protocol):
         """
 
 
-class Application(NamedTuple):
+class RoutedClient(NamedTuple):
     """A client that writes the way an application would: through a proxy, or by asking the Sentinels.
 
     Attributes:

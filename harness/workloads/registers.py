@@ -47,13 +47,13 @@ from onethrone.harness.workloads.appends import Appends
 from onethrone.harness.workloads.connections import describe_error, disconnect, has_hung_up
 from onethrone.harness.workloads.final_reads import PATIENCE_S, FinalListReads, FinalReads
 from onethrone.harness.workloads.interface import (
-    Application,
     BurstLimits,
     ClientNotStarted,
     Clients,
     CostlyClients,
     OutcomeUnknown,
     RegisterClient,
+    RoutedClient,
     SocketLike,
 )
 from onethrone.harness.workloads.operations import (
@@ -131,7 +131,7 @@ class RegisterWorkload(Workload):
         leader_reads: Whether followers may refuse the final reads.
         checks_reads: Whether a guarantee checks the results of single reads.
         appends: Whether the sessions implement `ListClient`.
-        application: The application's client, if there is one.
+        routed: The application's client, if there is one.
         delays_s: The delay of each delayed replica, by host.
         offset: What to add to the stored values, on servers that may have the data of earlier runs (`own_range`).
     """
@@ -150,7 +150,7 @@ class RegisterWorkload(Workload):
         leader_reads: bool = False,
         checks_reads: bool = True,
         appends: bool = False,
-        application: Application | None = None,
+        routed: RoutedClient | None = None,
         delays_s: Mapping[str, float] | None = None,
         offset: int = 0,
     ) -> None:
@@ -164,7 +164,7 @@ class RegisterWorkload(Workload):
         self._cluster = cluster
         self._leader_reads = leader_reads
         self._appends = Appends() if appends else None
-        self._application = application
+        self._routed = routed
         self._delays_s = delays_s or {}
         self._committed_at: dict[int, float] = {}
         """When each value was committed, by `time.monotonic`. It stays empty without delayed replicas."""
@@ -183,12 +183,12 @@ class RegisterWorkload(Workload):
         """
         if not self._readers:
             self.await_clients()
-            self._await_application()
+            self._await_routed()
         self._turns, self._readers = Turns(), [_Reader(self, host) for host in self.hosts]
         super().start()
         self.spawn("watcher", "", partial(self._watch, *self._situation()))
-        if self._application:
-            self.spawn("application", self.hosts[-1], partial(self._write_via, self._application.via))
+        if self._routed:
+            self.spawn("application", self.hosts[-1], partial(self._write_via, self._routed.via))
         for host, reader in zip(self.hosts, self._readers, strict=True):
             self.spawn(f"reader-{host}", host, reader.generate)
             if self._appends and host not in self._delays_s:  # a delayed replica's lists are stale by design
@@ -209,14 +209,14 @@ class RegisterWorkload(Workload):
                 )
             time.sleep(RECONNECT_PAUSE_S)
 
-    def _await_application(self) -> None:
+    def _await_routed(self) -> None:
         """Waits up to `CLIENT_START_S` until the application's client has finished starting on every host.
 
         Otherwise it would miss the first fault, and its startup time would be counted as an outage.
         """
         hosts, deadline = self.members(), time.monotonic() + CLIENT_START_S
-        while self._application and hosts and time.monotonic() < deadline:
-            sessions = self._application.sessions
+        while self._routed and hosts and time.monotonic() < deadline:
+            sessions = self._routed.sessions
             hosts = [host for host in hosts if isinstance(self._session_error(host, sessions), TimeoutError)]
 
     def stop(self, deadline_s: float | None = None) -> bool:
@@ -285,8 +285,8 @@ class RegisterWorkload(Workload):
             return connection
 
         open_session = self._costly.connect_for_burst if self._costly and worker.in_burst else self._clients.connect
-        if self._application and worker.via:
-            open_session = self._application.sessions.connect
+        if self._routed and worker.via:
+            open_session = self._routed.sessions.connect
         session = open_session(connect, worker.deadline_s)
         worker.interrupt = session.abort
         return OffsetSession(session, self._offset) if self._offset else session

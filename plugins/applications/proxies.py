@@ -15,6 +15,7 @@ from pathlib import PurePosixPath
 
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import WithServices, uses
+from onethrone.plugins.images.containers import container_in
 
 _PROXY = re.compile(
     r"proxy|bouncer|pooler|balancer|router|pgpool|pgcat|pgdog|odyssey|supavisor|maxscale|mongos\b|nutcracker|predixy"
@@ -34,7 +35,7 @@ def find(system: System, services: Mapping[str, str], applications: Collection[s
         applications: The hosts of the user's applications.
     """
     profile, whole = system.profile(), WithServices(system, list(services.values()))
-    own_client = profile.clients.application if profile.clients else None
+    own_client = profile.clients.routed if profile.clients else None
     known = own_client.proxy()[0] if own_client else ""
     coordinators = profile.replication.coordinators if profile.replication else ()
     fronted = [whole.server(host) for host in applications if host in services.values()]
@@ -52,7 +53,7 @@ def find(system: System, services: Mapping[str, str], applications: Collection[s
 def _looks_like_proxy(spec: ServerSpec) -> bool:
     """Returns True if the service's name, image or program is that of a proxy."""
     names = [spec.startup.name]
-    if container := spec.container:
+    if container := container_in(spec):
         program = [*(container.entrypoint or ()), *(container.command or ())][:1]
         names += [PurePosixPath(path).name for path in (container.image, *program)]
     text = " ".join(names)

@@ -61,6 +61,7 @@ from onethrone.plugins.compose.file import Project
 from onethrone.plugins.compose.knowledge import Login
 from onethrone.plugins.compose.log import MemberLogParser, MemberNames
 from onethrone.plugins.compose.recognition import decided_by
+from onethrone.plugins.compose.specs import from_compose, startup_of
 from onethrone.plugins.images.containers import Container, Service
 from onethrone.plugins.incidents.log_formats import LogFormat
 from onethrone.plugins.system_files import guarantees, in_force, log_format, placeholders, programs, schema
@@ -408,7 +409,7 @@ class ComposeSystem(TomlSystem):
         member).
         """
         name, assumed = self._file.system, self._assumed
-        if self._file.assumed is None or name not in registry.names() or registry.in_catalog(name):
+        if self._file.assumed is None or name not in registry.names() or registry.is_installed_file(name):
             return None
         port = assumed.client_ports.get(self._members[host].name if host else self._member_names[0])
         problems: list[Problem] = []
@@ -431,7 +432,7 @@ class ComposeSystem(TomlSystem):
             profile = replace(profile, timing=replace(profile.timing, run_s=run_s))
         directory = next((node.directory for node in self._nodes.values()), "")
         others = guess.in_order(self._project.services.keys() - self._member_names)
-        specs = {name: services.from_compose(self._project.services[name], directory) for name in others}
+        specs = {name: from_compose(self._project.services[name], directory) for name in others}
         ports = self._assumed.client_ports
         return replace(
             profile,
@@ -454,7 +455,7 @@ class ComposeSystem(TomlSystem):
         The possible keys are "via", for the proxy, and "replicas_required".
         """
         inferred = {}
-        application = profile.clients.application if profile.clients else None
+        application = profile.clients.routed if profile.clients else None
         for name, value in self._guesses.items():
             if application and application.via == value and application.proxy()[1]:
                 inferred["via"] = f"{name} = {json.dumps(value)}"
@@ -468,7 +469,7 @@ class ComposeSystem(TomlSystem):
 
         Yields nothing if the system has no client that goes through a proxy or looks up the primary.
         """
-        if not (profile.clients and (application := profile.clients.application)):
+        if not (profile.clients and (application := profile.clients.routed)):
             return
         via, leader = application.via, profile.words.leader
         setting = next((name for name, value in self._guesses.items() if value == via), None)
@@ -654,7 +655,7 @@ class ComposeSystem(TomlSystem):
     def server(self, host: str) -> ServerSpec:
         """Returns how to run and observe the member on this host, using the built-in plug-in if there is one."""
         service, own, file = self._members[host], super().server(host), self._file
-        server = replace(own, aliases=(service.name, *service.aliases), startup=services.startup_of(service))
+        server = replace(own, aliases=(service.name, *service.aliases), startup=startup_of(service))
         if (built_in := self._built_in(host)) is None:
             own_port = self._assumed.client_ports.get(service.name, 0)
             return replace(server, files={**server.files, **_catalog_scripts(file)}, client_port=own_port)

@@ -19,6 +19,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from onethrone.extension import require_extra
 from onethrone.harness.systems.packages.program_cache import (
     DEADLINE_S,
     Contents,
@@ -80,6 +81,7 @@ def _solver(display_name: str, package: str, machine: str, **options: str) -> di
 
     `display_name` names the download in messages. `options` are added to the request.
     """
+    require_extra("conda", "rattler", f"downloading {display_name} from conda-forge")
     if machine not in _SUBDIRS:
         raise UnavailableProgram(f"conda-forge has no packages for the architecture {machine!r}")
     cache = str(user_dirs.cache() / "conda-forge")

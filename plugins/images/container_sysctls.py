@@ -9,7 +9,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 
-from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE
+from onethrone.harness.systems.sandbox import HostShell
 from onethrone.harness.util.process import signals
 from onethrone.nemesis.injector.network.addresses import DEVICE
 
@@ -22,7 +23,7 @@ DOCKER_DEFAULTS = {
 }
 
 
-def apply(remotes: Mapping[str, Remote], sysctls: Mapping[str, Mapping[str, str]]) -> list[str]:
+def apply(remotes: Mapping[str, HostShell], sysctls: Mapping[str, Mapping[str, str]]) -> list[str]:
     """Sets Docker's default sysctls, and the given ones, on each host in `sysctls`. Raises HostError.
 
     Returns a warning for each of the user's sysctls that the kernel refused.

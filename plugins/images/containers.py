@@ -22,14 +22,25 @@ import os
 import stat
 import zlib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
+from onethrone.harness import UsageError
+from onethrone.harness.systems.interface import Condition, Program, ServerSpec
 from onethrone.harness.systems.packages import uploads
-from onethrone.plugins.images import container_on_host
+from onethrone.harness.systems.packages.program_cache import ProgramTree
+from onethrone.harness.systems.sandbox import HealthCheck, HostShell, Sandbox, SandboxTraits
+from onethrone.plugins.images import config, container_on_host, container_sysctls, static_addresses, tools
 
-Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
+_TRY_CONTAINER = """
+exec 2>&1
+at=$1; while ! test -d "$at"; do at=$(dirname -- "$at"); done
+at=$(mktemp -d -p "$at" .onethrone-XXXXXX) && cd "$at" && mkdir lower upper work root || exit 0
+unshare --mount --uts --ipc --pid --fork --mount-proc \\
+    mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work,userxattr overlay root 2>&1 | head -n 1
+rm -rf "$at"
+"""
 
 
 class VolumeFile(NamedTuple):
@@ -71,27 +82,11 @@ class Volume:
 
 
 @dataclass(frozen=True, kw_only=True)
-class HealthCheck:
-    """A command that runs in a container, and exits with 0 once the container is healthy.
-
-    Attributes:
-        test: The program and its arguments.  An empty list disables the image's own health check.
-        interval_s: Seconds between two checks.
-        timeout_s: Maximum seconds for one check.
-        retries: The number of failures in a row after which the container is unhealthy.
-        start_period_s: Seconds after the start in which a failure does not count.
-    """
-
-    test: Sequence[str]
-    interval_s: float = 30.0
-    timeout_s: float = 30.0
-    retries: int = 3
-    start_period_s: float = 0.0
-
-
-@dataclass(frozen=True, kw_only=True)
-class Container:
+class Container(Sandbox):
     """An image, and how to run it.  What is None or empty comes from the image.
+
+    As a `ServerSpec.sandbox`, a `Command.argv` replaces both its entrypoint and its command. With
+    `data_dir="container/data"`, faults affect its volumes and its writable layer.
 
     Attributes:
         image: A reference as Docker takes it, or the absolute path of an archive.
@@ -149,6 +144,84 @@ class Container:
     stop_signal: str = ""
     name: str = "image"
 
+    plugin = "images"
+    noun = "container"
+    start_error = container_on_host.NOT_STARTED
+
+    @property
+    def traits(self) -> SandboxTraits:
+        """Describes the container to the harness."""
+        shared = [f"the shared volume {volume.target}" for volume in self.volumes if volume.name]
+        return SandboxTraits(
+            title=f"the image {self.image}",
+            dns_names=(self.hostname, *self.qualified_names),
+            networks=self.networks,
+            configuration=(*(self.entrypoint or ()), *(self.command or ()), *self.environment.values()),
+            addresses=self.addresses,
+            lab_needs=[*shared, *(f"the address {address}" for address in self.addresses)],
+            why_no_data_faults=self._why_no_data_faults(),
+        )
+
+    def _why_no_data_faults(self) -> str | None:
+        written = [volume for volume in self.volumes if not (volume.read_only or volume.tmpfs)]
+        if written and all(volume.name for volume in written):  # faults never change a shared volume
+            return (
+                f"the server's data may be in {written[0].target}, which it shares with other services; give the "
+                "server its own volume"
+            )
+        return None
+
+    def launcher(self, directory: str) -> Sequence[str]:
+        """Returns the command that starts the container on its host."""
+        return container_on_host.launcher(directory, "run")
+
+    def programs(self) -> list[Program]:
+        """Returns the image and the sources of the volumes."""
+        sources = [Program(name, upload=source, is_data=True) for name, source in self.uploads().items()]
+        return [Program(self.name, image=self.image, build=self.build), *sources]
+
+    def runtime(self) -> Program:
+        """Returns crun."""
+        return tools.for_hosts("crun")
+
+    def health_check(self, directory: str, trees: Mapping[Program, ProgramTree]) -> HealthCheck | None:
+        """Returns the container's health check, or else the image's. Raises UnavailableProgram."""
+        images = (config.read(tree).config for program, tree in trees.items() if program.name == self.name)
+        check = self.healthcheck or next(map(_image_health_check, images), None)
+        return replace(check, test=exec_command(directory, check.test)) if check and check.test else None
+
+    def with_places(self, places: Mapping[str, Any], directory: str) -> dict[str, Any]:
+        """Adds the container's folder, and the layers that data faults have to know about."""
+        extended = {**places, "container": f"{directory}/{container_on_host.FOLDER}"}
+        if "data" in places:
+            extended["data"] = {**places["data"], "layers": container_on_host.layers(directory, self.name)}
+        return extended
+
+    @classmethod
+    def check_hosts(cls, run_on_each: Callable[[str], Mapping[str, str]]) -> None:
+        """Raises UsageError if a host cannot create a container's namespaces and overlay mount."""
+        reasons = run_on_each(_TRY_CONTAINER)
+        if unable := {name: why[:300] for name, why in reasons.items() if why}:
+            raise UsageError(
+                f"{', '.join(unable)}: cannot start containers: {next(iter(unable.values()))}",
+                remedy="Use a lab, or hosts with Linux 5.11 or later on which root has SYS_ADMIN.\n  "
+                "The hosts' files must not be on an overlay themselves: inside Docker, make /var/tmp a volume.",
+            )
+
+    @classmethod
+    def prepare_hosts(
+        cls, remotes: Mapping[str, HostShell], sandboxes: Mapping[str, Sandbox], *, is_lab: bool
+    ) -> Sequence[str]:
+        """Gives the hosts of a lab their containers' static addresses and sysctls. Other hosts are left alone."""
+        containers = {host: sandbox for host, sandbox in sandboxes.items() if isinstance(sandbox, Container)}
+        sysctls = {host: container.sysctls for host, container in containers.items()}
+        if is_lab:
+            static_addresses.assign(remotes, {host: container.addresses for host, container in containers.items()})
+            return container_sysctls.apply(remotes, sysctls)
+        if any(sysctls.values()):
+            return ["`sysctls` is ignored, because Onethrone changes kernel settings only in a lab"]
+        return []
+
     def uploads(self) -> dict[str, str]:
         """Returns the local paths to upload for the volumes, by the name that each gets among the server's programs."""
         return {_upload_name(volume): volume.source for volume in self._mounts() if os.path.exists(volume.source)}
@@ -197,6 +270,24 @@ class Service:
     depends_on: Mapping[str, Condition] = field(default_factory=dict)
     restart: str = "no"
     built_from: str = ""
+
+
+def container_in(spec: ServerSpec) -> Container | None:
+    """Returns the container that a server or service runs in, or None."""
+    return spec.sandbox if isinstance(spec.sandbox, Container) else None
+
+
+def _image_health_check(image: config.ImageConfig) -> HealthCheck:
+    """Converts an image's HEALTHCHECK, filling in Docker's defaults. Its `test` is empty if the image has none."""
+    own, usual = image.healthcheck or config.Healthcheck(), HealthCheck(test=())
+    kind, *words = own.test or ["NONE"]
+    return HealthCheck(
+        test={"CMD": words, "CMD-SHELL": [*(image.shell or ("/bin/sh", "-c")), *words]}.get(kind, ()),
+        interval_s=own.interval / 1e9 or usual.interval_s,
+        timeout_s=own.timeout / 1e9 or usual.timeout_s,
+        retries=own.retries or usual.retries,
+        start_period_s=own.start_period / 1e9,
+    )
 
 
 def exec_command(directory: str, argv: Sequence[str]) -> list[str]:

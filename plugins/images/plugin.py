@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
+from onethrone.extension import Named
 from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.harness.systems.packages.source import ProgramSource
 
 
 def _plan_part() -> type:
@@ -16,8 +22,16 @@ _TRUST = KeyTrust(
     data={"images": ANY_TEXT},  # only a digest is taken from it, for an image that the system names
 )
 
+
+def _program_source() -> ProgramSource:
+    from onethrone.plugins.images.program_source import ImageSource
+
+    return ImageSource()
+
+
 PLUGIN = Plugin(
     name="images",
     summary="Runs servers from container images.",
+    program_sources=(Named("image", _program_source),),
     plan_keys=(PlanKey("images", _plan_part, in_campaign=None, trust=_TRUST),),
 )

@@ -20,12 +20,13 @@ from ipaddress import IPv4Address, IPv4Network
 
 from onethrone.harness import UsageError
 from onethrone.harness.hosts.provision.lab import NETWORK
-from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE
+from onethrone.harness.systems.sandbox import HostShell
 from onethrone.harness.util.process import signals
 from onethrone.nemesis.injector.network.addresses import DEVICE
 
 
-def assign(remotes: Mapping[str, Remote], static: Mapping[str, Sequence[str]]) -> None:
+def assign(remotes: Mapping[str, HostShell], static: Mapping[str, Sequence[str]]) -> None:
     """Adds the static addresses, and routes to them, on all hosts. Does nothing if `static` is empty.
 
     `static` must list every host that has a container, even without an address. Raises UsageError for a reserved or

@@ -18,6 +18,7 @@ import subprocess
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from onethrone.extension import PluginError
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages.program_cache import Platform, UnavailableProgram
 from onethrone.harness.util.filesystem import user_dirs
@@ -111,6 +112,6 @@ def _from_conda_forge(name: Name) -> Path:
         here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
         try:
             _fetched[key] = _in_use.enter_context(conda.fetched(name, "", here)).path / "bin" / name
-        except UnavailableProgram as error:
+        except (UnavailableProgram, PluginError) as error:
             raise UnavailableProgram(f"{problem}\n{error}", remedy=remedy) from None
     return _fetched[key]

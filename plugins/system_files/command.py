@@ -101,7 +101,7 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
 
     if options:
         return _init_candidates(path, source, candidate_options.candidates_of(options))
-    if source and notation.is_compose_file(compose := registry.compose_file_in(source)):
+    if source and notation.is_compose_file(compose := registry.file_in_folder(source)):
         from onethrone.plugins.compose.first_boot import known_members
 
         file, hosts = scaffold.create_for_compose(path, Path(compose), known_members(Path(compose).absolute()))
@@ -249,7 +249,7 @@ def _system_to_check(name: str | None, options: Options) -> str:
             "Pass a system file or a system name, or use --store and --candidate.", click.get_current_context()
         )
     if name and os.path.isfile(name) and not notation.is_file(name):
-        registry.refuse_kubernetes(name)
+        registry.refuse_unsupported(name)
         raise UsageError(
             f"{name}: the file name must end in {notation.FILE} for a system file, or in .yaml for a Compose file"
         )

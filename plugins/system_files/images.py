@@ -22,12 +22,12 @@ from onethrone.plugins.system_files.commands_on_host import WORKING_DIRECTORY
 
 def image_of(programs: Mapping[str, Program]) -> Program | None:
     """Returns the first program that is a container image, or None if there is none."""
-    return next((program for program in programs.values() if program.image), None)
+    return next((program for program in programs.values() if program.origin_in("image")), None)
 
 
 def problems(programs: Mapping[str, Program], log_files: Sequence[str]) -> Iterator[Problem]:
     """Yields the mistakes in a file's use of images: more than one image, or a log file inside the image."""
-    names = [name for name, program in programs.items() if program.image]
+    names = [name for name, program in programs.items() if program.origin_in("image")]
     for name in names[1:]:
         yield Problem("programs", name, f"only one program can be an image, and {names[0]} already is one")
     if names and any(name.startswith("/") for name in log_files):
@@ -49,7 +49,7 @@ def container_of(programs: Mapping[str, Program], user: str, directory: str, *, 
         return None
     uploads = [f"{directory}/programs/{name}" for name, program in programs.items() if program.upload]
     return Container(
-        image=image.image,
+        image=image.origin,
         name=image.name,
         user=user,
         working_dir=f"{directory}/{WORKING_DIRECTORY}" if uses_folder or uploads else "",

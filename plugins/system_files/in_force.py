@@ -114,7 +114,7 @@ def ask(
     script = Script(
         file.in_force.command,
         files | {name: read() for name, read in HELPER.items()},
-        [program for program in needed if not program.image],
+        [program for program in needed if not program.origin_in("image")],
         env,
     )
 

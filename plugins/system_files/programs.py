@@ -10,6 +10,7 @@ import dataclasses
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -32,34 +33,33 @@ _MAY_FIND_MORE = re.compile(r"PATH|(?:^|[\s;&|(])(?:\.|source|eval|exec|exit)\s"
 _SHELL_WORDS = re.compile(r"cd|command|eval|exec|exit|export|read|set|source|trap|ulimit|umask|wait")
 
 
-class ProgramEntry(msgspec.Struct, frozen=True):
-    """An entry of `[programs]`, which says where a program comes from. `Program` describes the keys."""
+@cache
+def entry_type(source_names: tuple[str, ...]) -> type[msgspec.Struct]:
+    """Returns the type of an entry of `[programs]`, which has `version` and a key for each source of a `Program`."""
+    return msgspec.defstruct("ProgramEntry", [(key, str, "") for key in (*source_names, "version")], frozen=True)
 
-    conda: str = ""
-    pypi: str = ""
-    upload: str = ""
-    debian: str = ""
-    version: str = ""
-    image: str = ""
+
+def _with_origin(program: Program, source: str, origin: str) -> Program:
+    return dataclasses.replace(program, origins=(*program.origins, (source, origin)))  # the last value counts
 
 
 def decode(table: Mapping[str, Any], system_file: Path, problems: list[Problem]) -> dict[str, Program]:
     """Returns the valid entries of `[programs]` by name, with absolute paths. Appends each mistake to `problems`."""
-    decoded = {}
+    decoded, entry = {}, entry_type(tuple(programs.source_names()))
     for name, value in table.items():
         if not isinstance(value, dict):
             message = f'must be a table such as {{ upload = "build/{name}" }}, not {toml.describe_value(value)}'
             problems.append(Problem("programs", name, message))
             continue
         unreadable: list[Problem] = []
-        program = Program(name, **msgspec.structs.asdict(toml.decode(value, ProgramEntry, unreadable)))
-        if is_archive(program.image):
-            program = dataclasses.replace(program, image=_absolute(program.image, system_file))
+        program = Program(name, **msgspec.structs.asdict(toml.decode(value, entry, unreadable)))
+        if is_archive(program.origin_in("image")):
+            program = _with_origin(program, "image", _absolute(program.origin_in("image"), system_file))
         messages = [f"{problem.key}: {problem.message}" for problem in unreadable] or list(_problems(program))
         problems += [Problem("programs", name, message) for message in messages]
         if not messages:
             upload = program.upload and _absolute(program.upload, system_file)
-            decoded[name] = dataclasses.replace(program, upload=upload)
+            decoded[name] = _with_origin(program, "upload", upload)
     return decoded
 
 
@@ -75,14 +75,14 @@ def _absolute(path: str, system_file: Path) -> str:
 
 def _problems(program: Program) -> Iterator[str]:
     """Yields a message for each mistake in one entry of `[programs]`."""
-    if program.image and program.version:
+    if program.origin_in("image") and program.version:
         yield f'an image takes its version as a tag, as in "{program.name}:{program.version}"'
     elif program.version and not program.is_fetched:
         yield (
             "`version` only works with conda, pypi or upload; Onethrone cannot choose the version of a program "
             "that is already installed on the hosts"
         )
-    elif _VERSION not in program.version + program.image:
+    elif _VERSION not in program.version + program.origin_in("image"):
         yield from programs.problems(program)
     else:
         yield f'{_VERSION} needs a default in [settings], such as version = "1.2.3"'
@@ -130,7 +130,7 @@ def needed(declared: Iterable[Program], start: str, user: str) -> list[Program]:
     Each is marked to be run by `user`. If one of the declared programs is an image, they are returned unchanged.
     """
     by_name = {program.name: program for program in declared}
-    if any(program.image for program in by_name.values()):  # `start` may run a program inside the image
+    if any(program.origin_in("image") for program in by_name.values()):  # `start` may run a program inside the image
         return list(by_name.values())
     if name := required_program(start):
         by_name.setdefault(name, Program(name))

@@ -32,8 +32,8 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
     Raises:
         UsageError: One of the files exists or cannot be written.  No files are left behind in that case.
     """
-    if source is not None and not registry.in_catalog(source):
-        known = ", ".join(name for name in registry.names() if registry.in_catalog(name))
+    if source is not None and not registry.is_installed_file(source):
+        known = ", ".join(name for name in registry.names() if registry.is_installed_file(name))
         raise UsageError(
             f"no built-in system file is named {source!r} (available: {known}); to start from a Compose file, give a "
             "path that ends in .yaml",

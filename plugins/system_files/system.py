@@ -40,7 +40,7 @@ from onethrone.harness.systems.services import service
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.util.filesystem import files
-from onethrone.harness.workloads.interface import Application
+from onethrone.harness.workloads.interface import RoutedClient
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.plugins.attach.system import WHERE, ConfiguredServers, RunningServer
@@ -373,13 +373,13 @@ class TomlSystem:
         if clients is None:
             return None
         sessions = CommandClients(clients.port, clients.not_written, driver=bool(clients.command))
-        application = Application(clients.proxy, CommandClients(clients.port, driver=True, via=True))
+        application = RoutedClient(clients.proxy, CommandClients(clients.port, driver=True, via=True))
         return ClientSpec(
             sessions,
             read_mode=clients.read_mode,
             leader_reads=True,
             committed_reads=clients.committed_reads,
-            application=application if clients.proxy else None,
+            routed=application if clients.proxy else None,
         )
 
     def server(self, host: str) -> ServerSpec:
@@ -424,7 +424,7 @@ class TomlSystem:
             ],
             hostname=self._nodes[host].name if self._uses_names else "",
             user="" if container else file.user,
-            container=images.with_folder(container, directory) if container and self._uses_folder else container,
+            sandbox=images.with_folder(container, directory) if container and self._uses_folder else container,
             unsupported_faults=self._unsupported_faults(container is not None),
             events=filled_events(self._events, values),
             init=partial(self._init_commands, host) if file.init else None,
@@ -493,7 +493,9 @@ class TomlSystem:
 
     def _programs(self) -> list[Program]:
         """Returns the programs in `[programs]`, without the image if the servers are attached."""
-        return [program for program in self._file.programs.values() if not (self._attached and program.image)]
+        return [
+            program for program in self._file.programs.values() if not (self._attached and program.origin_in("image"))
+        ]
 
     def _parser(self, host: str, create: Callable[..., PatternLogParser] = PatternLogParser) -> PatternLogParser:
         """Returns a new parser for the log of a host's server. A subclass passes its own parser class as `create`."""

@@ -40,7 +40,7 @@ def _hints(run: Plan) -> Iterator[str]:
 
     The hint suggests missing keys, or shorter timeouts for a Compose file. Built-in and attached systems get no hint.
     """
-    if run.is_attached or registry.in_catalog(run.system) or registry.file_of(run.system) is None:
+    if run.is_attached or registry.is_installed_file(run.system) or registry.file_of(run.system) is None:
         return
     if registry.is_compose(run.system):
         if speedup.fastest(run) == 1:

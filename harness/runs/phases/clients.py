@@ -46,7 +46,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         # With committed reads, `durability` also covers each value that was read.
         checks_reads=clients.committed_reads or "linearizable-reads" in context.run_op.enforced_opt_ins,
         appends="linearizable" in context.run_op.enforced_opt_ins,
-        application=clients.application,
+        routed=clients.routed,
         delays_s=context.run_op.delays_s,
         offset=random_offset() if plan.kubernetes.namespace else 0,
     )

@@ -90,7 +90,10 @@ def _raise_if_command_is_unrunnable(context: RunContext) -> None:
     hosts = [name for name in context.servers if processes.exit_code(name) in programs.UNRUNNABLE_CODES]
     if hosts:
         context.host_problems = {name: f"the command of {name} could not be run" for name in hosts}
-        raise programs.UnrunnableCommand({name: context.deployment.files.exec_error(name) for name in hosts})
+        raise programs.UnrunnableCommand(
+            {name: context.deployment.files.exec_error(name) for name in hosts},
+            context.deployment.installation.specs.values(),
+        )
 
 
 def _sample_unrecognized_logs(context: RunContext) -> dict[str, str]:

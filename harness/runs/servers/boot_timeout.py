@@ -25,8 +25,8 @@ from onethrone.harness.plan.options import DAY_S, START_S
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.interface import Profile, System
+from onethrone.harness.systems.sandbox import HealthCheck
 from onethrone.harness.systems.services import WithServices, health_check
-from onethrone.plugins.images.containers import HealthCheck
 
 
 @dataclass(frozen=True)

@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from onethrone.harness import UsageError
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.interface import Node, ServerSpec
+from onethrone.harness.systems.sandbox import Sandbox
 from onethrone.nemesis.fault_types.interface import Request
 from onethrone.nemesis.injector.network.dns_control import NAME
 from onethrone.nemesis.injector.network.resolver import name_of
-from onethrone.plugins.images.containers import Container
 
 
 def has_resolvers(cluster: ConnectedHosts) -> bool:
@@ -34,12 +34,14 @@ def nodes_of(cluster: ConnectedHosts, directory: str) -> dict[str, Node]:
     }
 
 
-def _address_for(asker: Container | None, other: Container | None) -> str:
-    """Returns the static address of the container `other` on a network that it shares with `asker`, or "".
+def _address_for(asker: Sandbox | None, other: Sandbox | None) -> str:
+    """Returns the static address of the sandbox `other` on a network that it shares with `asker`, or "".
 
-    Docker resolves names in the same way, and the other container may listen only on that address.
+    Docker resolves names in the same way, and the other sandbox may listen only on that address.
     """
-    shared = [address for name, address in other.networks.items() if name in asker.networks] if asker and other else []
+    if asker is None or other is None:
+        return ""
+    shared = [address for name, address in other.traits.networks.items() if name in asker.traits.networks]
     return next(filter(None, shared), "")
 
 
@@ -47,15 +49,15 @@ def records(cluster: ConnectedHosts, servers: Mapping[str, ServerSpec], asker: s
     """Returns the request that loads all names and addresses into the resolver on `asker`. Raises UsageError."""
     names: dict[str, list[str]] = {}
     for host, server in servers.items():
-        of_container = (server.container.hostname, *server.container.qualified_names) if server.container else ()
-        own = filter(None, (server.hostname, *server.aliases, *of_container))
+        of_sandbox = server.sandbox.traits.dns_names if server.sandbox else ()
+        own = filter(None, (server.hostname, *server.aliases, *of_sandbox))
         for name in dict.fromkeys(name.lower().removesuffix(".") for name in own):
             if not NAME.fullmatch(name):
                 remedy = "Use letters, digits, - and _, with at most 63 characters between dots."
                 raise UsageError(f"{name!r} is not a valid DNS name", where=host, remedy=remedy)
             names.setdefault(name, []).append(host)
     addresses = {
-        host: _address_for(servers[asker].container, server.container) or cluster.addresses[host][0]
+        host: _address_for(servers[asker].sandbox, server.sandbox) or cluster.addresses[host][0]
         for host, server in servers.items()
     }
     return {"do": "names", "names": names, "addresses": addresses}

@@ -16,7 +16,6 @@ from onethrone.harness.runs.servers.releases import InstalledRelease
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import WithServices, health_check
 from onethrone.nemesis.fault_types.backends import SECCOMP, SNAPSHOTS, VDSO
-from onethrone.plugins.images import container_on_host
 
 ELF_MAGIC = b"\x7fELF"
 """The first bytes of a Linux executable."""
@@ -33,8 +32,8 @@ class Installation:
         self._step_down_s = step_down_s
         self._has_agent = bool((replication := system.profile().replication) and replication.agent)
         clients = system.profile().clients
-        application = clients.application if clients else None
-        self.proxy, self._proxy_ports = application.proxy() if application else ("", [])
+        routed = clients.routed if clients else None
+        self.proxy, self._proxy_ports = routed.proxy() if routed else ("", [])
         """The name and the ports of the service through which our own clients write, if there is one."""
         self.directory = directory
         self.folders = {
@@ -112,7 +111,7 @@ class Installation:
         server: dict[str, Any] = {
             "argv": spec.argv,
             "cwd": command.cwd,
-            "env": release.environment(host) | ({} if spec.container else command.env),
+            "env": release.environment(host) | ({} if spec.sandbox else command.env),
             "stdout": command.output,
             "stderr": command.output,
             "clock": command.clock if is_skewed else None,
@@ -154,10 +153,8 @@ class Installation:
             places["watch"] = spec.state_files.parse_changed is not None
         if spec.data_dir:
             places["data"] = {"path": spec.data_dir, "installed": self._installed[host], "seed": self._seed}
-        if spec.container:
-            places["container"] = f"{self.directory}/{container_on_host.FOLDER}"
-        if spec.container and spec.data_dir:
-            places["data"]["layers"] = container_on_host.layers(self.directory, spec.container.name)
+        if spec.sandbox:
+            return spec.sandbox.with_places(places, self.directory)
         return places
 
     def health(self, host: str, release: InstalledRelease) -> dict[str, Any]:

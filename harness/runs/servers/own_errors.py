@@ -20,9 +20,9 @@ from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.results.best_effort import warn
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.logs.log_parsing import printable
+from onethrone.harness.systems.supervisors import OWN_ERRORS
 from onethrone.harness.util import masking
 from onethrone.nemesis.injector.network import resolver
-from onethrone.plugins.system_files.commands_on_host import OWN_ERRORS
 
 LOG = logging.getLogger(__name__)
 

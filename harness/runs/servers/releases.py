@@ -87,7 +87,7 @@ class Releases(contextlib.ExitStack):
                 system,
                 self._plan.hosts.directory,
                 self._progress,
-                resolutions=self._plan.packages or (),
+                self._plan.parts,
             )
             self.by_version[version] = InstalledRelease(system, self.enter_context(installed), version)
         return [self.by_version[version] for version in versions]

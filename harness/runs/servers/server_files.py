@@ -18,9 +18,8 @@ from onethrone.harness.runs.servers.intake import Intake
 from onethrone.harness.systems.interface import Inspection
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.systems.reports import ReportedError
+from onethrone.harness.systems.supervisors import PREFIX
 from onethrone.harness.util import masking
-from onethrone.plugins.images import container_on_host
-from onethrone.plugins.system_files.commands_on_host import PREFIX
 
 SAMPLED_BYTES = 64 << 10
 """How much of a log's end is searched for a sample line."""
@@ -74,12 +73,16 @@ class ServerFiles:
     def exec_error(self, host: str) -> str:
         """Returns the last log line that says that a program cannot be run, or "" if none does. Raises HostError."""
         lines = reversed(self._last_lines(host))
-        return next((line for line in lines if line.endswith(EXEC_ERRORS) or container_on_host.NOT_STARTED in line), "")
+        return next((line for line in lines if line.endswith(EXEC_ERRORS) or self._is_start_error(host, line)), "")
 
     def exit_reason(self, host: str) -> str:
         """Returns the log line that most likely says why the server exited, or "" if none does. Raises HostError."""
         lines = self.printed(host)
-        return next((printable(line) for line in lines if container_on_host.NOT_STARTED in line), exit_reason(lines))
+        return next((printable(line) for line in lines if self._is_start_error(host, line)), exit_reason(lines))
+
+    def _is_start_error(self, host: str, line: str) -> bool:
+        sandbox = self._installation.specs[host].sandbox
+        return sandbox is not None and sandbox.start_error in line
 
     def _last_lines(self, host: str) -> list[str]:
         """Returns the host's backlog and the last SAMPLED_BYTES of its log as lines. Masks secrets in the latter."""

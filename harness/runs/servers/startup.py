@@ -42,10 +42,9 @@ from onethrone.harness.plan.options import START_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import HeldReport, Recorder
 from onethrone.harness.runs.servers.boot_timeout import BootTimeout, more_time_advice
-from onethrone.harness.systems.interface import ServerSpec
+from onethrone.harness.systems.interface import Condition, ServerSpec
 from onethrone.harness.systems.logs.log_parsing import exit_reason, last_errors, printable, without_numbers
 from onethrone.harness.systems.services import describe_service, uses
-from onethrone.plugins.images.containers import Condition
 
 AWAITED: dict[Condition, str] = {
     "service_started": "has started",
@@ -500,7 +499,7 @@ class StartOrder:
             what = (
                 "has completed" if succeeded and not (progress.late_exits or stopped.restarts) else stopped.describe()
             )
-            is_dispensable = is_spared and not self._specs[host].is_application
+            is_dispensable = is_spared and not self._specs[host].startup.after_leader
             sequel = "; no server depends on it, so the run continues" if is_dispensable else ""
             restart = "; its restart policy will restart it" if stopped.restarts else ""
             self._monitor.log(f"{self._label(host)} {what}{restart}{sequel}")
@@ -511,7 +510,7 @@ class StartOrder:
         An application is always needed, because it gets requests until the end. So is a service that has passed a
         health check, which a one-off job rarely does.
         """
-        if self._specs[service].is_application or self._progress[service].was_healthy:
+        if self._specs[service].startup.after_leader or self._progress[service].was_healthy:
             return True
         name = self._progress[service].name
         servers = (startup for host, startup in self._startups.items() if host not in self._services)

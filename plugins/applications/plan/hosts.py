@@ -110,7 +110,7 @@ def cluster_variables(system: System, ensemble: Ensemble, pods: Mapping[str, str
     members = [host for host in ensemble.initial_nodes if host not in profile.candidates]
     servers = _endpoints({host: system.server(host).client_port or profile.default_port for host in members}, pods)
     coordinators = _endpoints(_coordinator_ports(profile), pods)
-    route = profile.clients.application if profile.clients else None
+    route = profile.clients.routed if profile.clients else None
     proxy, proxy_ports = route.proxy() if route else ("", [])
     return {
         "ONETHRONE_SERVERS": servers,

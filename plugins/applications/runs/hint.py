@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from onethrone.harness import Message, Option
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import uses
+from onethrone.plugins.images.containers import container_in
 
 _INFRASTRUCTURE = re.compile(
     r"proxy|bouncer|pgpool|pgcat|odyssey|envoy|traefik|nginx|sentinel|exporter|prometheus|grafana|adminer|pgadmin"
@@ -34,10 +35,11 @@ def application_hint(system: System, members: Sequence[str]) -> Message | None:
         option = Option("application", "http://SERVICE:PORT/PATH")
         return Message("a label does not show whether the cluster serves requests; to check that, add ", option)
     excluded = list(profile.replication.coordinators if profile.replication else ())
-    if profile.clients and profile.clients.application:
-        excluded.append(profile.clients.application.proxy()[0])
+    if profile.clients and profile.clients.routed:
+        excluded.append(profile.clients.routed.proxy()[0])
     for service in _users_of([system.server(host) for host in members], profile.services):
-        name, image = service.startup.name, service.container.image if service.container else ""
+        container = container_in(service)
+        name, image = service.startup.name, container.image if container else ""
         if service.published_ports and name not in excluded and not _INFRASTRUCTURE.search(f"{name} {image}"):
             option = Option("application", f"http://{name}:{service.published_ports[0]}/PATH")
             return Message(f"{name} looks like your application; to measure its downtime, add ", option)

@@ -69,7 +69,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
     modules = [Path(str(module.__file__)) for module in _PROGRAMS]
     environment = {**candidate_on_host.ENVIRONMENT, **spec.env}
     return ServerSpec(
-        container=spec.container and images.with_folder(replace(spec.container, environment=environment), directory),
+        sandbox=spec.container and images.with_folder(replace(spec.container, environment=environment), directory),
         identity=f"candidate {node.host}",
         command=Command(
             (*program, "run"),

@@ -135,8 +135,8 @@ def checked_store(options: CandidateOptions, folder: Path) -> str:
     """
     store = options.store
     if store not in stores.names():
-        store = registry.compose_file_in(store)
-        registry.refuse_kubernetes(store, folder)
+        store = registry.file_in_folder(store)
+        registry.refuse_unsupported(store, folder)
     store = notation.with_files(store, lambda name: os.path.normpath(folder / name))
     if problem := file.store_problem(store):
         raise UsageError(problem, where=Option("store"))

@@ -139,9 +139,9 @@ class Store:
     def proxy(self) -> _Endpoint | None:
         """Returns the proxy in front of the lock service's primary, or None if it has none."""
         clients = self.system.profile().clients if self.system else None
-        if clients is None or clients.application is None:
+        if clients is None or clients.routed is None:
             return None
-        name, ports = clients.application.proxy()
+        name, ports = clients.routed.proxy()
         return _service_endpoint(name, ports[0]) if ports else None
 
     def files(self, candidate: Node, index: int) -> dict[str, str]:

@@ -215,7 +215,7 @@ class LeaseSystem:
             first_work_s=file.boot_s or max(default_first_work_s, 2 * terms.duration_s),
             prints_act_lines=not (terms.probed or file.patterns.act),
             libraries={
-                program.pypi.partition("[")[0].lower() or program.name: program.version
+                program.origin_in("pypi").partition("[")[0].lower() or program.name: program.version
                 for program in programs.needed(file.programs.values(), file.start, file.user)
             },
             usual_hosts=self._store_count + CANDIDATES,

@@ -67,7 +67,7 @@ def start_limit_s(plan: Plan) -> float | None:
     A check should fail quickly, but the health checks of services and containers may need the longer default.
     """
     system = system_of(plan)
-    profile, has_container = system.profile(), any(system.server(host).container for host in host_names(plan))
+    profile, has_container = system.profile(), any(system.server(host).sandbox for host in host_names(plan))
     if plan.time.boot_limit_s or profile.lease or profile.services or has_container:
         return plan.time.boot_limit_s
     return declared_s(profile)

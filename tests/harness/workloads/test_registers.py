@@ -14,7 +14,7 @@ from onethrone.checker.history import Op, Writer, read
 from onethrone.harness import ConnectionLost, ConnectionRefused, UsageError
 from onethrone.harness.workloads import registers
 from onethrone.harness.workloads.bursts import Burst
-from onethrone.harness.workloads.interface import Application, ClientNotStarted, Connect, OperationFailed
+from onethrone.harness.workloads.interface import ClientNotStarted, Connect, OperationFailed, RoutedClient
 from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
 from onethrone.harness.workloads.workers import RECONNECT_PAUSE_S, UnusableClients, WorkloadOptions
 from tests.harness.workloads.replicas import HOSTS, Replicas, recording
@@ -404,9 +404,9 @@ def test_the_applications_client_names_no_server_and_leaves_a_host_on_which_it_f
     proxied = Proxied()
     connect: Any = lambda host, _: host  # noqa: E731
     with Writer(tmp_path / "history.jsonl") as history:
-        application = Application("proxy:5000", proxied)
+        application = RoutedClient("proxy:5000", proxied)
         work = RegisterWorkload(
-            HOSTS, Kept(), connect, recording(history), WorkloadOptions(), ClusterNews(), application=application
+            HOSTS, Kept(), connect, recording(history), WorkloadOptions(), ClusterNews(), routed=application
         )
         work.start()
         until(lambda: len(proxied.written) > 1)

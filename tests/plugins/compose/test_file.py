@@ -13,11 +13,12 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
+from onethrone.harness.systems.sandbox import HealthCheck
 from onethrone.harness.util.filesystem import private_files
 from onethrone.harness.util.masking import masked
 from onethrone.plugins.compose import copies, file
 from onethrone.plugins.compose.file import Project
-from onethrone.plugins.images.containers import HealthCheck, Volume, VolumeFile
+from onethrone.plugins.images.containers import Volume, VolumeFile
 
 pytestmark = pytest.mark.containers
 

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from onethrone.harness.systems.sandbox import HealthCheck
 from onethrone.plugins.compose import guess
-from onethrone.plugins.images.containers import Container, HealthCheck, Service, Volume, VolumeFile
+from onethrone.plugins.images.containers import Container, Service, Volume, VolumeFile
 from tests.plugins.compose.runs import elsewhere, run, write  # noqa: F401 - a fixture
 from tests.support import images
 from tests.support.sandbox import NEEDS_ROOT

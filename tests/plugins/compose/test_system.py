@@ -121,9 +121,9 @@ def test_a_folder_stands_for_its_file_and_an_alias_for_its_member(
         plan, _ = plan_of({"system": "shop/"}, resources, dry_run=True)
         hosts = hosts_of_services(plan)
     assert [hosts.get(name) for name in ("a", "first", "shop-b-1", "any", "n3")] == ["a", "a", "b", None, "c"]
-    assert registry.compose_file_in("etcd") == "etcd"
+    assert registry.file_in_folder("etcd") == "etcd"
     with pytest.raises(UsageError, match="no Compose file in this folder"):
-        registry.compose_file_in(".")
+        registry.file_in_folder(".")
 
 
 def test_hosts_have_the_names_of_their_services_and_positions_still_work(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.plugins.compose.file import INHERITED
+from onethrone.plugins.images.containers import container_in
 
 pytestmark = pytest.mark.containers
 
@@ -37,7 +38,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def command_of(plan: Plan) -> str:
-    container = system_of(plan).server("a").container
+    container = container_in(system_of(plan).server("a"))
     assert container is not None
     return " ".join([*(container.command or ()), *container.environment.values()])
 

@@ -73,7 +73,7 @@ class Installed:
 
 def install(folder: Path, container: Container) -> Installed:
     """What a run puts on a host for this container."""
-    spec = ServerSpec(identity="1", command=Command((), str(folder), ""), parser=NotImplemented, container=container)
+    spec = ServerSpec(identity="1", command=Command((), str(folder), ""), parser=NotImplemented, sandbox=container)
     (folder / "programs").mkdir(parents=True)
     for name, content in spec.read_files().items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.plugins.images import container_on_host
+from onethrone.plugins.images.containers import container_in
 from onethrone.plugins.leases.systems import from_options
 from onethrone.plugins.leases.systems.from_options import CandidateOptions
 from tests.support.toml_systems import load_system, refused
@@ -76,8 +77,9 @@ def test_faults_hit_the_data_wherever_the_file_keeps_it(
     top: str, working_dir: str, data_dir: str, tmp_path: Path
 ) -> None:
     server = load_system(tmp_path, text(top)).server("n1")
-    assert server.container is not None
-    assert (server.container.working_dir, server.container.user, server.data_dir) == (working_dir, "", data_dir)
+    container = container_in(server)
+    assert container is not None
+    assert (container.working_dir, container.user, server.data_dir) == (working_dir, "", data_dir)
 
 
 def test_the_version_selects_among_archives(tmp_path: Path) -> None:
@@ -85,7 +87,9 @@ def test_the_version_selects_among_archives(tmp_path: Path) -> None:
         (tmp_path / f"thing-{version}.tar").touch()
     system = load_system(tmp_path, text('settings.version = "1.9"', "thing-{version}.tar"))
     assert system.releases() == ("1.9", "1.10")  # type: ignore[attr-defined]
-    assert [program.image for program in system.server("n1").needed_programs] == [f"{tmp_path}/thing-1.9.tar"]
+    assert [program.origin_in("image") for program in system.server("n1").needed_programs] == [
+        f"{tmp_path}/thing-1.9.tar"
+    ]
 
 
 def test_a_second_image_is_refused(tmp_path: Path) -> None:

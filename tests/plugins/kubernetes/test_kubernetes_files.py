@@ -50,13 +50,13 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_each_form_is_recognized(what: str, paths: str) -> None:
     for path in paths.split():
         with pytest.raises(UsageError, match=f"this is .*{what}"):
-            registry.compose_file_in(path)
+            registry.file_in_folder(path)
 
 
 def test_nothing_else_is_taken_for_one() -> None:
     for name in ("etcd", "etcd,nats", "both/compose.yaml", "broken.tgz", "missing.yaml", ""):
-        assert registry.compose_file_in(name) == name
-    assert registry.compose_file_in("both") == "both/compose.yaml"
+        assert registry.file_in_folder(name) == name
+    assert registry.file_in_folder("both") == "both/compose.yaml"
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.harness.systems import supervisors
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.server.process_tree import ProcessTree
@@ -222,3 +223,8 @@ def test_stopping_the_clients_while_they_start_is_no_crash_of_ours(tmp_path: Pat
         clients.terminate()
         clients.wait(30)
     assert not (tmp_path / commands_on_host.OWN_ERRORS).exists()
+
+
+def test_it_follows_the_conventions_for_supervisors() -> None:
+    for name in ("PREFIX", "OWN_ERRORS"):
+        assert getattr(commands_on_host, name) == getattr(supervisors, name)

@@ -230,6 +230,6 @@ def test_an_untrusted_run_may_only_set_words(system: str, settings: dict[str, An
 
 
 def test_a_run_with_the_defaults_of_the_catalog_needs_no_trust() -> None:
-    for name in filter(registry.in_catalog, registry.names()):
+    for name in filter(registry.is_installed_file, registry.names()):
         defaults = dict(registry.create(name, None, Ensemble({})).profile().settings)
         assert not trust.unsafe_values({"system": {name: defaults}})

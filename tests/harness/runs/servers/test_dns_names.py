@@ -64,7 +64,7 @@ def test_candidates_get_the_names_of_a_store_that_uses_them(store: str, endpoint
 def test_a_name_leads_to_the_static_address_on_a_network_that_the_asker_is_on() -> None:
     server = system_on("etcd", cluster_of()).server("n1")
     networks = {"n1": {"back": "10.1.0.5", "front": "10.2.0.5"}, "n2": {"front": ""}, "n3": {"other": ""}}
-    servers = {host: replace(server, container=Container(image="db", networks=own)) for host, own in networks.items()}
+    servers = {host: replace(server, sandbox=Container(image="db", networks=own)) for host, own in networks.items()}
     answers = [dns_names.records(cluster_of(), servers, asker)["addresses"]["n1"] for asker in HOSTS]
     assert answers == ["10.1.0.5", "10.2.0.5", "10.42.0.1"]
 

@@ -341,7 +341,7 @@ def test_the_template_is_valid_with_and_without_its_comments_and_never_overwrite
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [name for name in registry.names() if registry.in_catalog(name)])
+@pytest.mark.parametrize("name", [name for name in registry.names() if registry.is_installed_file(name)])
 def test_a_copy_from_the_catalog_is_complete(name: str) -> None:
     Path("folder").mkdir()
     onethrone("system", "init", "folder/mine.toml", "--from", name).expect(0)
