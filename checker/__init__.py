@@ -11,6 +11,7 @@ Start reading at `verdict.check`. docs/history.md specifies the file format, and
     analysis/            measurements that guarantees share, such as outages and failovers
     deadlines/           measures gaps, applies the table of allowances, and compares with the deadline
     interface, catalog   how a guarantee is declared, and the list of all guarantees
+    checks               what a plug-in can add to the verdict
     guarantees/          the guarantees, each a pure function of the table
     violations/          decides whether a finding is a violation, a warning or an uncertainty
     conclusions/         decides whether the run tested enough to pass, and writes the summary

@@ -1,57 +1,55 @@
-"""Lists the built-in guarantees and their violation types (docs/checking.md, "Guarantees").
+"""Collects the guarantees of the core and of the plug-ins, and their violation types (docs/checking.md, "Guarantees").
 
-Each module in `MODULES` declares one guarantee (`checker.interface`). The modules are imported on the first call of a
-function here, so that commands start quickly. For that reason, do not call these functions at import time.
+A run is checked against `guarantees_of(run.election, run.plugins)`. Functions that take a name or a code look in the
+core first, and load plug-ins only if it is not there. Names and codes also come from files that another version or a
+custom guarantee may have written, so these functions handle unknown values without raising.
 
-Names and codes also come from files that another version or a custom guarantee may have written. So every function
-that takes a name or a code handles unknown values without raising.
+The guarantees' modules are imported on the first call, so that commands start quickly. For that reason, do not call
+these functions at import time.
 
->>> guarantees()["epochs"].category, guarantee_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
+>>> find("epochs").category, guarantee_of("two-leaders"), severity_of("two-leaders"), severity_of("new-in-0.9")
 ('safety', 'unique-leader', 'critical', None)
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import cache
 from importlib import import_module
 from types import ModuleType
 from typing import get_args
 
 from onethrone import _old_names
+from onethrone.checker.checks import CHECKS, Checks
+from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Category, Guarantee, ViolationType
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
-from onethrone.checker.model.results import Severity
+from onethrone.checker.model.levels import NO_POLICY, VIOLATION, Level, Levels, WarningPolicy
+from onethrone.checker.model.results import NOT_REJOINED, REFUSED_DATA, Severity
 from onethrone.checker.text import synonyms
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
+from onethrone.extension import Loader, PluginError
 
-MODULES = (
-    "checker.guarantees.unique_leader",
-    "checker.guarantees.epochs",
-    "checker.guarantees.votes",
-    "checker.guarantees.stored",
-    "checker.guarantees.leader_history",
-    "checker.guarantees.durability",
-    "plugins.applications.checker.application_writes",
-    "checker.guarantees.linearizable_reads",
-    "checker.guarantees.linearizable",
-    "checker.guarantees.evidence",
-    "checker.guarantees.no_crash",
-    "plugins.failover_settings.guarantee",
-    "checker.guarantees.convergence",
-    "checker.guarantees.gray_failures",
-    "checker.guarantees.stepping_down",
-    "checker.guarantees.availability",
-    "plugins.applications.checker.application_recovery",
-    "checker.guarantees.catch_up",
-    "checker.guarantees.stability",
-    "checker.guarantees.service_recovery",
-    "plugins.leases.checker.mutual_exclusion",
-    "plugins.leases.checker.fencing_tokens",
-    "plugins.leases.checker.lease_expiry",
-    "plugins.leases.checker.failover",
-)
-"""The modules in `checker` that declare a guarantee. Results of the same category are listed in this order."""
+CORE_RANKS = {
+    "unique-leader": 10,
+    "epochs": 20,
+    "votes": 30,
+    "stored": 40,
+    "leader-history": 50,
+    "durability": 60,
+    "linearizable-reads": 70,
+    "linearizable": 80,
+    "evidence": 90,
+    "no-crash": 100,
+    "convergence": 110,
+    "gray-failures": 120,
+    "stepping-down": 130,
+    "availability": 140,
+    "catch-up": 150,
+    "stability": 160,
+    "service-recovery": 170,
+}
+"""The core's guarantees, each with its `Guarantee.rank`. Each has a module of that name in `checker.guarantees`."""
 
 RENAMED = {
     "best-history": ("leader-history", "durability"),
@@ -61,23 +59,56 @@ RENAMED = {
 """Maps each guarantee name from earlier versions to the guarantees that replaced it."""
 
 
-# ---- guarantees ------------------------------------------------------------------------------------------------------
+class _Catalog:
+    """The guarantees of the core and of some plug-ins, by rank. Raises PluginError if a name or code is not unique."""
+
+    def __init__(self, checks: Collection[Checks]) -> None:
+        declared = [_core_guarantee(name) for name in CORE_RANKS]
+        for one in checks:
+            declared = [one.amend(guarantee) for guarantee in declared]
+        declared += [guarantee for one in checks for guarantee in one.guarantees]
+        declared.sort(key=lambda guarantee: (guarantee.rank, guarantee.name))
+        _refuse_duplicates(declared)
+        self.guarantees = {guarantee.name: guarantee for guarantee in declared}
+        self.types: dict[str, dict[str, ViolationType]] = {}
+        """The violation types by code and then by guarantee, because guarantees can share a code that has causes."""
+        for guarantee in declared:
+            for kind in guarantee.violation_types:
+                self.types.setdefault(kind.code, {})[guarantee.name] = kind
+
+    def guarantees_with(self, name: str) -> list[str]:
+        return [owner for owner, kind in self.types.get(name.partition(":")[0], {}).items() if name in kind.names]
+
+    def position(self, name: str, code: str) -> tuple[int, ...]:
+        """Returns a sort key, worst first, that does not depend on which other plug-ins this catalog has."""
+        guarantee, kind = self.guarantees[name], self.types[code][name]
+        severity, index = get_args(Severity).index(kind.severity), guarantee.violation_types.index(kind)
+        # The name's bytes break ties between plug-ins, so that findings of one type always stay together.
+        return severity, kind.rank, guarantee.rank, *name.encode(), 0, index
 
 
 @cache
-def guarantees() -> Mapping[str, Guarantee]:
-    """Returns all built-in guarantees by name, in the order of `MODULES`.
+def _catalog(*loaders: Loader[Checks]) -> _Catalog:
+    return _Catalog([load() for load in loaders])
 
-    Raises:
-        ValueError: A declaration is incomplete, or a name or a code is declared twice.
-    """
-    declared = [_declared_in(import_module(f"onethrone.{module}")) for module in MODULES]
-    names = [guarantee.name for guarantee in declared]
-    codes = [kind.code for guarantee in declared for kind in guarantee.violation_types if not kind.causes]
-    codes += {kind.code for guarantee in declared for kind in guarantee.violation_types if kind.causes}
-    if repeated := {word for words in (names, codes) for word in words if words.count(word) > 1}:
-        raise ValueError(f"more than one guarantee declares {', '.join(sorted(repeated))}")
-    return dict(zip(names, declared, strict=True))
+
+def _catalog_of(plugins: Iterable[str] | None) -> _Catalog:
+    if plugins is None:
+        return _catalog(*(load for _, load in CHECKS.installed()))
+    return _catalog(*CHECKS.of(plugins))
+
+
+def _core_first() -> Iterator[_Catalog]:
+    """Yields the core's catalog and then each plug-in's, so that a search loads only what it gets to."""
+    yield _catalog()
+    for _, load in CHECKS.installed():
+        yield _catalog(load)
+
+
+def _core_guarantee(name: str) -> Guarantee:
+    # Imported by name, because the guarantees use this module in turn, to rate their findings.
+    module = import_module(f"onethrone.checker.guarantees.{name.replace('-', '_')}")
+    return replace(_declared_in(module), rank=CORE_RANKS[name], election=AMONG_SERVERS)
 
 
 def _declared_in(module: ModuleType) -> Guarantee:
@@ -91,92 +122,181 @@ def _declared_in(module: ModuleType) -> Guarantee:
     return guarantee
 
 
-@cache
-def guarantees_of(election: ElectionKind) -> Mapping[str, Guarantee]:
+def _refuse_duplicates(declared: Collection[Guarantee]) -> None:
+    names = [guarantee.name for guarantee in declared]
+    codes = [kind.code for guarantee in declared for kind in guarantee.violation_types if not kind.causes]
+    codes += {kind.code for guarantee in declared for kind in guarantee.violation_types if kind.causes}
+    if repeated := {word for words in (names, codes) for word in words if words.count(word) > 1}:
+        raise PluginError(f"more than one guarantee declares {', '.join(sorted(repeated))}. Rename one of them.")
+
+
+# ---- guarantees ------------------------------------------------------------------------------------------------------
+
+
+def guarantees(plugins: Iterable[str] | None = None) -> Mapping[str, Guarantee]:
+    """Returns the guarantees of the core and of these plug-ins by name, in the order of their ranks.
+
+    Without `plugins`, this and the following functions load the checks of all installed plug-ins.
+
+    Raises:
+        PluginError: A plug-in is missing, or a name or a code is declared twice.
+    """
+    return _catalog_of(plugins).guarantees
+
+
+def guarantees_of(election: ElectionKind, plugins: Iterable[str] | None = None) -> Mapping[str, Guarantee]:
     """Returns the guarantees for one kind of election by name, in the order of the results: safety first."""
-    names = sorted((name for name, guarantee in guarantees().items() if guarantee.election == election), key=rank)
-    return {name: guarantees()[name] for name in names}
+    own = [guarantee for guarantee in guarantees(plugins).values() if guarantee.election in (election, None)]
+    return {guarantee.name: guarantee for guarantee in sorted(own, key=lambda one: one.category != "safety")}
 
 
-def cluster_guarantees_of(election: ElectionKind) -> Mapping[str, Guarantee]:
-    """Returns `guarantees_of(election)` without the guarantees about the user's applications and services."""
-    return {name: guarantee for name, guarantee in guarantees_of(election).items() if guarantee.is_about_cluster}
+def cluster_guarantees_of(election: ElectionKind, plugins: Iterable[str] | None = None) -> Mapping[str, Guarantee]:
+    """Returns `guarantees_of` without the guarantees about the services that use the cluster."""
+    return {name: one for name, one in guarantees_of(election, plugins).items() if one.is_about_cluster}
+
+
+def find(name: str) -> Guarantee | None:
+    """Returns the guarantee of the core or of any plug-in that has this name, or None, as for a custom guarantee."""
+    if not name:
+        return None
+    return next((one.guarantees[name] for one in _core_first() if name in one.guarantees), None)
 
 
 def election_of(names: Iterable[str]) -> ElectionKind:
     """Returns a run's kind of election, given the names of the guarantees that it has results for."""
-    return AMONG_SERVERS if guarantees_of(THROUGH_LEASE).keys().isdisjoint(names) else THROUGH_LEASE
+    return next((one.election for one in map(find, names) if one and one.election), AMONG_SERVERS)
 
 
 def is_liveness(name: str) -> bool:
-    """Returns True if this built-in guarantee requires something to happen within a deadline."""
-    return name in guarantees() and guarantees()[name].category == "liveness"
+    """Returns True if this guarantee requires something to happen within a deadline."""
+    guarantee = find(name)
+    return guarantee is not None and guarantee.category == "liveness"
 
 
 def declared_as(name: str) -> str:
     """Returns the name under which a system enables or disables this guarantee, which is usually its own name."""
-    if (guarantee := guarantees().get(name)) is None:
+    if (guarantee := find(name)) is None:
         return name
     return guarantee.declared_with or name
 
 
 def is_opt_in(name: str) -> bool:
     """Returns True if this guarantee is only enforced for a system that declares it."""
-    return name in guarantees() and guarantees()[name].opt_in
+    guarantee = find(name)
+    return guarantee is not None and guarantee.opt_in
 
 
 def rank(name: str) -> int:
-    """Returns a sort key for a guarantee name: 0 for safety, 1 for liveness, and 2 if it is not built in."""
-    return get_args(Category).index(guarantees()[name].category) if name in guarantees() else 2
+    """Returns a sort key for a guarantee name: 0 for safety, 1 for liveness, and 2 if it is unknown."""
+    guarantee = find(name)
+    return get_args(Category).index(guarantee.category) if guarantee else 2
 
 
 # ---- violations ------------------------------------------------------------------------------------------------------
 
 
-@cache
-def _declared_types() -> Mapping[tuple[str, str], ViolationType]:
-    """Returns the violation types of all built-in guarantees by (guarantee, code), worst first."""
-    kinds = [(name, kind) for name, guarantee in guarantees().items() for kind in guarantee.violation_types]
-    kinds.sort(key=lambda pair: (get_args(Severity).index(pair[1].severity), pair[1].rank))
-    return {(name, kind.code): kind for name, kind in kinds}
-
-
-@cache
-def violation_types() -> Mapping[str, ViolationType]:
+def violation_types(plugins: Iterable[str] | None = None) -> Mapping[str, ViolationType]:
     """Returns the violation types by code, worst first. A shared code has the type of its first guarantee."""
-    return {code: kind for (name, code), kind in _declared_types().items() if name == guarantee_of(code)}
+    catalog = _catalog_of(plugins)
+    pairs = [(next(iter(owners)), code) for code, owners in catalog.types.items()]
+    return {code: catalog.types[code][name] for name, code in sorted(pairs, key=lambda pair: catalog.position(*pair))}
+
+
+def _locate(code: str, prefer: Collection[str]) -> tuple[_Catalog, str] | None:
+    """Returns the guarantee that reports a code or "CODE:CAUSE", and a catalog that has both."""
+    if code in ("", REFUSED_DATA, NOT_REJOINED) or code.startswith(PREFIX):  # these have no type in any plug-in
+        return None
+    first, unseen = None, set(filter(None, prefer))
+    for catalog in _core_first():
+        for name in catalog.guarantees_with(code):
+            if name in prefer:
+                return catalog, name
+            first = first or (catalog, name)
+        unseen.difference_update(catalog.guarantees)
+        if first and not unseen:
+            break
+    return first
 
 
 def type_of(guarantee: str, code: str) -> ViolationType | None:
-    """Returns the type of one guarantee's violations with this code, or None if the code is not built in."""
-    return _declared_types().get((guarantee, code)) or violation_types().get(code)
+    """Returns the type of one guarantee's violations with this code, or None if the code is unknown."""
+    if (found := _locate(code, [guarantee])) is None:
+        return None
+    catalog, name = found
+    return catalog.types.get(code, {}).get(name)
+
+
+def find_type(code: str) -> ViolationType | None:
+    """Returns the type of the violations with this code, or None if the code is unknown."""
+    return type_of("", code)
 
 
 def guarantees_with(code: str) -> list[str]:
-    """Returns the names of the built-in guarantees that report violations with this code, or "CODE:CAUSE"."""
-    kinds = ((name, _declared_types().get((name, code.partition(":")[0]))) for name in guarantees())
-    return [name for name, kind in kinds if kind and code in kind.names]
+    """Returns the names of all installed guarantees that report violations with this code, or "CODE:CAUSE"."""
+    return _catalog_of(None).guarantees_with(code)
 
 
 def guarantee_of(code: str, prefer: Collection[str] = ()) -> str | None:
-    """Returns the built-in guarantee that reports this code, or None. Of several, one in `prefer` goes first."""
-    return min(guarantees_with(code), key=lambda name: name not in prefer, default=None)
+    """Returns the guarantee that reports this code, or None. Of several, one in `prefer` goes first."""
+    found = _locate(code, prefer)
+    return found[1] if found else None
 
 
 def severity_of(code: str) -> Severity | None:
-    """Returns the severity of violations with this code, or None if the code is not built in."""
-    return violation_types()[code].severity if code in violation_types() else None
+    """Returns the severity of violations with this code, or None if the code is unknown."""
+    kind = find_type(code)
+    return kind.severity if kind else None
 
 
 def title_of(code: str) -> str:
-    """Returns the short description of violations with this code, or "" if the code is not built in."""
-    return violation_types()[code].title if code in violation_types() else ""
+    """Returns the short description of violations with this code, or "" if the code is unknown."""
+    kind = find_type(code)
+    return kind.title if kind else ""
 
 
-def impact_rank(guarantee: str, code: str) -> tuple[int, int]:
-    """Returns a sort key that puts the worst type of violation first."""
-    order, key = list(_declared_types()), (guarantee_of(code, [guarantee]) or "", code)
-    return order.index(key) if key in order else len(order), rank(guarantee)
+def impact_rank(guarantee: str, code: str) -> tuple[int, ...]:
+    """Returns a sort key that puts the worst type of violation first, and unknown codes last."""
+    if found := _locate(code, [guarantee]):
+        catalog, name = found
+        if code in catalog.types:
+            return *catalog.position(name, code), rank(guarantee)
+    return len(get_args(Severity)), rank(guarantee)
+
+
+# ---- levels (`checker.model.levels`) ---------------------------------------------------------------------------------
+
+
+def _levels_of(code: str) -> Levels:
+    kind = find_type(code)
+    return kind.levels if kind else VIOLATION
+
+
+def level_of(code: str, is_ruled_out: bool, policy: WarningPolicy = NO_POLICY, causes: Iterable[str] = ()) -> Level:
+    """Returns the level of a proven finding with this code, after the user's `policy` is applied.
+
+    `is_ruled_out` says whether an enforced guarantee forbids the finding.
+
+    >>> level_of("lost-write", is_ruled_out=True), level_of("lost-write", is_ruled_out=False)
+    ('failure', 'warning')
+    >>> level_of("lost-write", is_ruled_out=False, policy=WarningPolicy(fail_on=("lost-write",)))
+    'failure'
+    """
+    levels = _levels_of(code)
+    level = levels.if_ruled_out if is_ruled_out else levels.otherwise
+    return policy.level_of_warning(code, causes) if level == "warning" else level
+
+
+def saved_violation_fails(code: str, *, is_enforced: bool, is_promoted: bool) -> bool:
+    """Returns True if a finding that `results.json` lists under `violations` fails its run.
+
+    Releases before 0.6 also listed the harmless findings of guarantees that were not enforced there.
+    """
+    return is_enforced or is_promoted or level_of(code, is_ruled_out=False) == "failure"
+
+
+def can_be_warning(code: str) -> bool:
+    """Returns True if a finding with this code is a warning in some runs, so that a policy may name it."""
+    return "warning" in _levels_of(code)
 
 
 # ---- other names -----------------------------------------------------------------------------------------------------
@@ -190,5 +310,7 @@ def current_names(names: Iterable[str], custom: Iterable[str] = ()) -> tuple[str
     >>> current_names(["best-history", "evidence", "terms"])
     ('leader-history', 'durability', 'evidence', 'epochs')
     """
-    known = [*guarantees(), *custom]
-    return tuple(dict.fromkeys(synonyms.resolve(new, known) for name in names for new in RENAMED.get(name, (name,))))
+    custom = list(custom)
+    renamed = (new for name in names for new in RENAMED.get(name, (name,)))
+    current = (name if find(name) else synonyms.resolve(name, [*guarantees(), *custom]) for name in renamed)
+    return tuple(dict.fromkeys(current))

@@ -1,7 +1,7 @@
-"""Defines how a built-in guarantee is declared: as a `Guarantee` named `GUARANTEE`, at the end of its own module.
+"""Defines how a guarantee is declared: as a `Guarantee` named `GUARANTEE`, at the end of its own module.
 
 A `Guarantee` holds everything that the rest of Onethrone knows about it: its name and statement, how it is checked, its
-violation types, and its sentences. `checker.catalog` lists the modules. Verdicts, reports, campaigns, system files and
+violation types, and its sentences. `checker.catalog` collects them. Verdicts, reports, campaigns, system files and
 `onethrone list` all take what they need from there.
 
 Its `check` is a pure function from the table of facts to a result. It reports through `checker.violations.findings`,
@@ -19,8 +19,9 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, get_args
 
 from onethrone.checker.facts.table import Table
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.model.election_kinds import ElectionKind
 from onethrone.checker.model.ledger import Account
+from onethrone.checker.model.levels import VIOLATION, Levels
 from onethrone.checker.model.results import Result, Severity, ViolationRecord
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases
@@ -88,6 +89,7 @@ class ViolationType:
         needs_whole_run: Whether later ops can still explain such a violation, so that it never stops a run early.
         requires: What a run needs to test it, if exercising its guarantee is not enough.
         causes: The causes that its findings can have. Only a code with causes can belong to several guarantees.
+        levels: Whether it is a failure, a warning or harmless, if its guarantee is enforced and if it is not.
     """
 
     code: str
@@ -103,6 +105,7 @@ class ViolationType:
     needs_whole_run: bool = False
     requires: Requirement | None = None
     causes: tuple[str, ...] = ()
+    levels: Levels = VIOLATION
 
     @property
     def names(self) -> list[str]:
@@ -122,7 +125,7 @@ def by_number(name: str) -> Callable[[ViolationRecord], tuple[float, ...]]:
 
 @dataclass(frozen=True, kw_only=True)
 class Guarantee:
-    """The declaration of a built-in guarantee. The first five fields are required.
+    """The declaration of a guarantee. The first five fields are required.
 
     Texts may contain `{leader}` and `{epoch}`, which are replaced with the system's own words.
 
@@ -141,7 +144,9 @@ class Guarantee:
         declared_with: Another guarantee whose deadline it shares. Either both are enforced or neither is.
         needs_faults: Whether it can only be checked if the faults are known, which they are not in imported logs.
         is_about_cluster: False for a guarantee about the user's applications or services. No system declares it.
-        election: The kind of election that it applies to.
+        election: The kind of election that it applies to. None means all kinds.
+        rank: Its position among the guarantees of its category. `checker.catalog.CORE_RANKS` has those of the core.
+        always_measured: Whether a run reports its findings even if it is not enforced, so that it is never untestable.
         per_group: Whether `check` is called with the table of each group. Otherwise it gets the table of the whole run.
         checks_only_best_case: Whether a late `ok` or a clock error can hide a finding from `check`. It is then repeated
             without them before a run passes (`checker.conclusions.exact_times`).
@@ -167,7 +172,9 @@ class Guarantee:
     declared_with: str = ""
     needs_faults: bool = True
     is_about_cluster: bool = True
-    election: ElectionKind = AMONG_SERVERS
+    election: ElectionKind | None = None
+    rank: int = 1000
+    always_measured: bool = False
     per_group: bool = True
     checks_only_best_case: bool = False
     deadline: DeadlineSpec | None = None

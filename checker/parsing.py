@@ -192,7 +192,7 @@ def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
         raise InvalidValue(f"unknown schema version {run.schema}; this version of Onethrone reads schema {SCHEMA}")
     run.unchecked = [*catalog.current_names(run.unchecked, run.custom_guarantees)]
-    guarantees = catalog.guarantees_of(run.election)
+    guarantees = catalog.guarantees_of(run.election, run.plugins)
     for key, names in (("unjudged", run.unchecked), ("claimed", run.enforced_opt_ins)):
         for name in names:
             if name not in catalog.guarantees():

@@ -19,6 +19,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.analysis import failovers
 from onethrone.checker.analysis.reported_errors import LoggedError, LoggedErrorCounter
+from onethrone.checker.checks import VerdictPart, checks_of
 from onethrone.checker.conclusions import (
     exact_times,
     fail_on,
@@ -56,8 +57,7 @@ from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop, InvalidValue
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.checker.violations import dns_outages, fault_impact
 from onethrone.checker.violations.impact import ImpactSentence, by_badness, impact_of, worst_first
-from onethrone.plugins.applications.checker import downtime
-from onethrone.plugins.kubernetes.checker import pod_restarts
+from onethrone.extension import NO_PARTS, Parts
 
 Outcome = Literal["passed", "warnings", "failed", "inconclusive"]
 """The result of a run as people see it. "warnings" is PASSED WITH WARNINGS, which Jepsen's `valid` cannot express."""
@@ -116,16 +116,21 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The system's thresholds that the run lowered, with their values."""
     policy_options: list[str] = []
     """The `--fail-on` and `--accept` options that this verdict needs, if they differ from those of the run."""
-    applications: list[downtime.ApplicationSummary] = []
-    """The downtime, lost writes and duplicate writes of each of the user's applications."""
     writes: list[WriteCounts] = []
     """The totals of the ledger of writes, for each writer that had a write acknowledged."""
     tested_codes: list[str] = []
     """The codes of the warnings that the run would have noticed (`checker.conclusions.fail_on`)."""
     stopped_early: EarlyStop | None = None
     """When and why the run stopped injecting faults, if it skipped some."""
-    kubernetes: list[str] = []
-    """What Kubernetes did to the pods, in a few clauses. Empty unless the run was on Kubernetes."""
+    plugins: tuple[str, ...] = ()
+    """The plug-ins that the run used. `results.json` omits them, so a saved verdict has only those that show in it."""
+    parts: Parts = NO_PARTS
+    """The plug-ins' own data (`checker.checks.VerdictPart`)."""
+
+    @property
+    def plugin_parts(self) -> list[VerdictPart]:
+        """The entries of `parts`, with their type."""
+        return [part for part in self.parts if isinstance(part, VerdictPart)]
 
     @property
     def outcome(self) -> Outcome:
@@ -253,13 +258,6 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return [setting for result in self.results for setting in result.settings]
 
     @property
-    def allowed_overlaps(self) -> list[ViolationRecord]:
-        """The overlaps of two leaders that no lease could have prevented and that do not fail the run, by time."""
-        listed = [finding for result in self.results for finding in result.findings if finding.level != "failure"]
-        overlaps = [finding for finding in listed if finding.code == "overlap" and finding.explained_by]
-        return sorted(overlaps, key=lambda overlap: overlap.time)
-
-    @property
     def dns_outages(self) -> list[ViolationRecord]:
         """The outages during DNS faults, worst first. They are not violations."""
         return dns_outages.listed(self.results)
@@ -282,14 +280,8 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         speed = shortened_timeouts.describe(self.speedup, self.results, self.fast_misses)
         dns_text, untested = self.dns_text, summary.describe_untested(self.results)
         snapshots = summary.describe_snapshots(self.snapshots, self.low_thresholds)
-        return " ".join(
-            filter(None, [self.early_stop_text, dns_text, untested, speed, snapshots, self.kubernetes_text])
-        )
-
-    @property
-    def kubernetes_text(self) -> str:
-        """For a run on Kubernetes, a sentence that says what happened to its pods. Otherwise ""."""
-        return f"The cluster ran on Kubernetes: {'; '.join(self.kubernetes)}." if self.kubernetes else ""
+        of_plugins = (part.caveat() for part in self.plugin_parts)
+        return " ".join(filter(None, [self.early_stop_text, dns_text, untested, speed, snapshots, *of_plugins]))
 
     @property
     def early_stop_text(self) -> str:
@@ -344,9 +336,26 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         """Returns the name of a group for use in a sentence, such as "stream orders"."""
         return (self.groups[group].label if group in self.groups else "") or f"{self.words.group} {group}"
 
+    def brief_parts(self) -> dict[str, Any]:
+        """Returns the plug-ins' keys for the short result that `onethrone run --json` prints."""
+        brief = (msgspec.to_builtins(part) for part in self.plugin_parts if part.is_brief)
+        return {key: value for plain in brief for key, value in plain.items()}
+
+    def _plain_fields(self) -> dict[str, Any]:
+        """Returns the fields as plain data, with the keys of each part at the position that it asks for."""
+        own = msgspec.to_builtins(msgspec.structs.replace(self, plugins=(), parts=NO_PARTS))
+        keys, fields = self.__struct_encode_fields__, {}
+        for key in keys:
+            if key in own:
+                fields[key] = own[key]
+            for part in self.plugin_parts:
+                if key == (part.follows if part.follows in keys else "parts"):
+                    fields.update(msgspec.to_builtins(part))
+        return fields
+
     def to_dict(self) -> dict[str, Any]:
         """Returns the object that `results.json` holds."""
-        fields: dict[str, Any] = msgspec.to_builtins(self)
+        fields = self._plain_fields()
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
@@ -429,7 +438,7 @@ def check_table(
         guarantees: The custom guarantees.
     """
     run = table.run
-    results, by_group = check_guarantees(table, catalog.guarantees_of(run.election).values())
+    results, by_group = check_guarantees(table, catalog.guarantees_of(run.election, run.plugins).values())
     reasons = list(insufficient_testing.reasons(table, results))
     results |= custom.check_guarantees(guarantees or {}, ops, table)
     checked = [result for result in results.values() if result.affects_verdict]
@@ -447,7 +456,9 @@ def check_table(
     )  # else this advice misleads
     if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:
         reasons.insert(0, failovers.why_no_failover(run))
-    accounts = (account for one in catalog.guarantees_of(run.election).values() for account in one.accounts(table))
+    accounts = (
+        account for one in catalog.guarantees_of(run.election, run.plugins).values() for account in one.accounts(table)
+    )
     writes = [account.counts for account in accounts if account.counts.acknowledged]
     untested = fail_on.why_untested(table, results, writes)
     reasons += fail_on.reasons(run.warning_policy, untested)
@@ -470,13 +481,13 @@ def check_table(
         cluster_under_test=run.cluster_under_test,
         failovers=failovers.count(run, results),
         kept_unsynced=summary.kept_unsynced(table),
-        kubernetes=pod_restarts.describe(table),
         snapshots=len(table.ops("snapshot")),
         low_thresholds=run.low_thresholds,
-        applications=downtime.summaries(table),
         writes=writes,
         tested_codes=[name for name, why in untested.items() if why is None],
         stopped_early=table.end.stopped_early if table.end else None,
+        plugins=tuple(run.plugins),
+        parts=Parts(*filter(None, (checks.part(table) for checks in checks_of(run.plugins)))),
     )
     _add_sentences(verdict, table, results)
     return verdict
@@ -517,7 +528,7 @@ def _fast_misses(table: Table, results: dict[str, Result]) -> list[ViolationReco
     """Returns the waits that missed only the shortened deadlines, by checking liveness again if necessary."""
     if not shortened_timeouts.may_have_missed(results.values(), table.run):
         return []
-    liveness = [catalog.guarantees()[name] for name in results if catalog.is_liveness(name)]
+    liveness = [catalog.guarantees(table.run.plugins)[name] for name in results if catalog.is_liveness(name)]
     by_fast_deadlines, _ = check_guarantees(tabulate(table.record, table.run.at_fast_deadlines()), liveness)
     return shortened_timeouts.misses(by_fast_deadlines.values(), results.values())
 
@@ -535,7 +546,7 @@ def _hidden_by_unverified_faults(table: Table) -> list[Reason]:
     if not unverified:
         return []
     without = tabulate(table.record, table.run, ignored_faults=unverified)
-    results, _ = check_guarantees(without, catalog.guarantees_of(table.run.election).values())
+    results, _ = check_guarantees(without, catalog.guarantees_of(table.run.election, table.run.plugins).values())
     names = ", ".join(f"{fault_type} {name}" for name, fault_type in unverified.items())
     return _possible_violation(results, f"an unverified fault may have been active ({names})")
 
@@ -613,7 +624,7 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
     for violation in verdict.findings:
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
     head = summary.summarize(
-        verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.applications
+        verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.plugin_parts
     )
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         head,
@@ -624,7 +635,7 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
         errors.summary(),
         summary.describe_changes(verdict.counts.get("changes", {})),
         services.describe(table.end),
-        verdict.kubernetes_text,
+        *(part.caveat() for part in verdict.plugin_parts),
         scenarios.describe_briefly(verdict.scenarios),
     )
     verdict.notes, verdict.reported_errors = summary.notes(table, verdict.counts["unknown_f"]), errors.errors

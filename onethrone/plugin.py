@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from types import ModuleType
 
+    from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.declarations.commands import Subcommand
     from onethrone.declarations.plan_keys import PlanKey
@@ -92,6 +93,9 @@ class Plugin(Declaration):
     """Keys of the `run` op, ops, facts, uncertainties, gap rules and recovery rules (`checker.model.extensions`)."""
 
     # ---- Verdicts
+
+    checks: tuple[Loader[Checks], ...] = ()
+    """Guarantees, reasons why a run is inconclusive, and a part of the verdict."""
 
     # ---- Reports
 

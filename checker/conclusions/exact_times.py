@@ -19,16 +19,16 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
+from onethrone.checker.catalog import level_of
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee
-from onethrone.checker.model.levels import level_of
 from onethrone.checker.model.schema import RunOp
 
 
 def guarantees_to_repeat(run: RunOp) -> list[Guarantee]:
     """Returns the guarantees that only check the best case, and whose findings would fail this run."""
-    guarantees = catalog.guarantees_of(run.election).values()
+    guarantees = catalog.guarantees_of(run.election, run.plugins).values()
     return [guarantee for guarantee in guarantees if guarantee.checks_only_best_case and _can_fail(run, guarantee)]
 
 

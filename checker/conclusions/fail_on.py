@@ -15,11 +15,12 @@ from typing import Final
 
 from onethrone.checker import catalog
 from onethrone.checker.facts.table import Table
-from onethrone.checker.interface import ViolationType
+from onethrone.checker.interface import Guarantee, ViolationType
 from onethrone.checker.model import ledger
 from onethrone.checker.model.ledger import WriteCounts
-from onethrone.checker.model.levels import ALL, WarningPolicy, can_be_warning
+from onethrone.checker.model.levels import ALL, WarningPolicy
 from onethrone.checker.model.results import Reason, Result
+from onethrone.checker.model.schema import RunOp
 
 UNTESTED: Final = "fail-on-untested"
 """The code of the reason that this module gives."""
@@ -29,7 +30,7 @@ def why_untested(table: Table, results: Mapping[str, Result], writes: Sequence[W
     """Maps each name that `--fail-on` accepts to why the run did not test it, or to None if it did."""
     unverified = next((counts for counts in writes if not counts.is_verified), None)
     answers: dict[str, str | None] = {}
-    for guarantee in catalog.guarantees().values():
+    for guarantee in _guarantees(table.run):
         for kind in guarantee.violation_types:
             why: str | None = f"the {guarantee.name} guarantee does not apply to this run"
             if kind.code == ledger.LOST_WRITE and unverified:
@@ -37,9 +38,16 @@ def why_untested(table: Table, results: Mapping[str, Result], writes: Sequence[W
             elif guarantee.name in results:
                 why = _why_not_shown(table, results[guarantee.name], kind)
             for name in kind.names:
-                if can_be_warning(kind.code) and (why is None or name not in answers):
+                if "warning" in kind.levels and (why is None or name not in answers):
                     answers[name] = why
     return answers
+
+
+def _guarantees(run: RunOp) -> Collection[Guarantee]:
+    """Returns the run's guarantees, or all installed ones if `--fail-on` names a code of a plug-in that is unused."""
+    own = catalog.guarantees(run.plugins).values()
+    names = {name for guarantee in own for kind in guarantee.violation_types for name in kind.names}
+    return catalog.guarantees().values() if missing(run.warning_policy.fail_on, names) else own
 
 
 def _why_not_shown(table: Table, result: Result, kind: ViolationType) -> str | None:

@@ -6,19 +6,15 @@ from collections.abc import Iterator, Mapping
 
 from onethrone.checker import catalog
 from onethrone.checker.analysis import run_stats
+from onethrone.checker.checks import checks_of
 from onethrone.checker.facts import clients, cpu, members, services, uncertainties
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
-from onethrone.checker.guarantees import no_crash
 from onethrone.checker.history.custom import is_custom
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.results import Reason, Result, format_duration, seconds
 from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop
-from onethrone.plugins.kubernetes.checker import marked_leaders, pod_restarts, voter_counts
-from onethrone.plugins.leases.checker.candidates import lease_of
-from onethrone.plugins.leases.checker.leaderships import NEVER_MOVED, has_moved
-from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
-from onethrone.plugins.leases.checker.store_failovers import NO_STORE_FAILOVER, store_failovers
 
 NOTHING_CHECKED = Reason("nothing-checked", "no guarantee is enforced")
 FAULTS_UNKNOWN = Reason(
@@ -42,10 +38,10 @@ def describe_early_stop(stop: EarlyStop) -> str:
     >>> describe_early_stop(EarlyStop(15 * 10**9, "crash"))
     'stopped injecting faults after 15.0 s, because a server crashed'
     """
-    kind = catalog.violation_types().get(stop.code)
-    why = kind.title if kind else "it had found a failure"
     if stop.code == OUT_OF_TIME:
         why = "its campaign was about to end"
+    else:
+        why = catalog.title_of(stop.code) or "it had found a failure"
     return f"stopped injecting faults after {format_duration(seconds(stop.time))}, because {why}"
 
 
@@ -65,22 +61,26 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     yield from (uncertainty.reason for uncertainty in uncertainties.defects(table))
     yield from members.reasons(table)
     yield from services.reasons(table)
-    yield from pod_restarts.reasons(table)
-    yield from voter_counts.reasons(table)
+    for checks in checks_of(table.run.plugins):
+        yield from checks.disturbances(table)
     if table.run.faults_known:
-        if table.run.lease is None:
-            yield from _server_reasons(table)
-            yield from marked_leaders.reasons(table)
-        else:
-            yield from no_crash.store_reasons(table)
-            yield from _candidate_reasons(table)
-        codes = {reason.code for result in results.values() if result.checked for reason in result.inconclusive}
-        # A run with that reason stops before its first fault, so "no fault" would only be a distraction.
-        if TURNS_UNCLEAR not in codes:
-            yield from _fault_reasons(table)
-        if not any(result.checked and not catalog.guarantees()[name].presumed for name, result in results.items()):
-            yield NOTHING_CHECKED
+        yield from _untested(table, results)
     yield from _workload_reasons(table)
+
+
+def _untested(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
+    """Yields the reasons why the election, the faults or the enforced guarantees tested too little."""
+    plugins, guarantees = checks_of(table.run.plugins), catalog.guarantees(table.run.plugins)
+    if table.run.election == AMONG_SERVERS:
+        yield from _server_reasons(table)
+    for checks in plugins:
+        yield from checks.untested(table)
+    codes = {reason.code for result in results.values() if result.checked for reason in result.inconclusive}
+    # If the run had a reason to stop before its first fault, "no fault" would only be a distraction.
+    if all(codes.isdisjoint(checks.stops_before_faults) for checks in plugins):
+        yield from _fault_reasons(table)
+    if not any(result.checked and not guarantees[name].presumed for name, result in results.items()):
+        yield NOTHING_CHECKED
 
 
 def _early_stop_reason(stop: EarlyStop) -> Reason:
@@ -113,30 +113,6 @@ def _server_reasons(table: Table) -> Iterator[Reason]:
                 )
 
 
-def _candidate_reasons(table: Table) -> Iterator[Reason]:
-    """Yields a reason if no candidate ever worked, no fault lasted a whole lease, or leadership never moved.
-
-    With default faults, a lock service that has a primary and replicas must also have failed over.
-    """
-    if not table.ops("act"):
-        yield Reason("no-leader-ever", "no candidate ever worked as leader")
-    lease, lengths_ns = lease_of(table), [_sure_length_ns(table, fault) for fault in effective_faults(table)]
-    if lengths_ns and max(lengths_ns) < lease.duration_ns:
-        lengths = f"({lease.duration_s:g} s); the longest fault lasted {format_duration(seconds(max(lengths_ns)))}"
-        yield Reason("no-long-fault", f"no fault lasted as long as the lease {lengths}")
-    if table.ops("act") and not has_moved(table):
-        yield Reason("lead-never-moved", NEVER_MOVED)
-    run = table.run
-    if run.default_faults and run.replication and len(run.voters) > 1 and lengths_ns and not store_failovers(table):
-        yield NO_STORE_FAILOVER
-
-
-def _sure_length_ns(table: Table, fault: RecordedFault) -> int:
-    """Returns how long a fault was certainly active, from its confirmed start to its stop request, or 0."""
-    until = next((op.time for op in fault.ops if op.value.step == "stop"), table.last_time)
-    return until - fault.started.time if fault.started else 0
-
-
 def _fault_reasons(table: Table) -> Iterator[Reason]:
     """Yields a reason if the faults tested nothing, or if none of the requested membership changes took effect."""
     effective, changes = effective_faults(table), members.changes(table)
@@ -151,7 +127,9 @@ def _fault_reasons(table: Table) -> Iterator[Reason]:
             if is_verified
             else NO_FAULT
         )
-    elif effective and all(fault.value.isolates_clients for fault in effective) and table.run.lease is None:
+    elif effective and all(fault.value.isolates_clients for fault in effective):
+        if table.run.election_model.outside_contenders:  # they are the clients of the servers
+            return
         has_writers = clients.of_class(table, "write") or clients.of_class(table, "conditional")
         if not has_writers and not any(is_custom(op) and op.type == "ok" for op in table.record.clients):
             yield Reason(

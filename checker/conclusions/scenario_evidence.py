@@ -7,113 +7,22 @@ value. `nemesis.scenarios` uses the same names to say which evidence each scenar
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from itertools import pairwise
-from typing import NamedTuple
 
 from onethrone.checker.analysis import run_stats
+from onethrone.checker.analysis.occurrences import EvidenceCheck, Occurrence, ServerAbsence
 from onethrone.checker.facts import clients, members, writes
 from onethrone.checker.facts.faults import RecordedFault
-from onethrone.checker.facts.intervals import FOREVER, Intervals, union
-from onethrone.checker.facts.leaderships import leaderships, quorum_at
-from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.history import Op
-from onethrone.plugins.leases.checker import leaderships as lease_leaderships
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.leaderships import leaderships
 
 LONG_PARTITION_NS = 26_000_000_000
 """The minimum length of a long partition. By then, TCP waits about as long again before it retransmits."""
-LONG_OUTAGE_NS = 30_000_000_000
-"""The minimum length of an outage that is meant to exhaust an application's retries."""
-
-
-class ServerAbsence(NamedTuple):
-    """A period, in ns, in which a fault kept a server "down", "paused", or "isolated" from every quorum."""
-
-    how: str
-    host: str
-    fault: RecordedFault
-    since: int
-    until: int
-
-
-class Occurrence:
-    """One execution of a scenario.
-
-    Attributes:
-        faults: Its verified faults.
-        since: When its first fault began, in ns.
-        until: When the next occurrence or phase began, in ns.
-        absences: The periods in which its faults kept a server down, paused or isolated.
-        wins: The first report of each leader that was elected during it.
-    """
-
-    def __init__(self, table: Table, faults: list[RecordedFault], until: int) -> None:
-        self.table, self.faults = table, faults
-        self.since, self.until = faults[0].since, until
-        self.absences = [absence for fault in faults for absence in _absences(table, fault)]
-        self.wins = self.during(_wins(table))
-
-    def during(self, ops: list[Op]) -> list[Op]:
-        """Returns the ops that happened during this occurrence."""
-        return [op for op in ops if self.since <= op.time < self.until]
-
-    def role(self, host: str, time: int) -> str:
-        """Returns the role that a server had last reported at `time`, in ns, or "" if it was down or booting."""
-        report = self.table.report_at(host, time)
-        return str(report.value.role) if report and report.f == "state" else ""
-
-    @property
-    def deposed(self) -> list[ServerAbsence]:
-        """The absences of servers that were the leader when the fault hit them."""
-        # A fault that an election triggered can have a timestamp just before that election, so check both times.
-        return [
-            absence
-            for absence in self.absences
-            if "LEADING" in (self.role(absence.host, absence.fault.since), self.role(absence.host, absence.since))
-        ]
-
-    @property
-    def changes(self) -> list[Op]:
-        """The `invoke` op of each membership change during this occurrence."""
-        return self.during(list(members.changes(self.table).invokes.values()))
-
-
-@derived
-def _wins(table: Table) -> list[Op]:
-    """Returns the first report of each leadership, sorted by time."""
-    return sorted((leadership.reports[0] for leadership in leaderships(table)), key=lambda op: op.time)
-
-
-def _absences(table: Table, fault: RecordedFault) -> Iterator[ServerAbsence]:
-    """Yields the periods in which a fault kept a server down, paused, or isolated from a quorum or the coordinators."""
-    dropped_links: dict[str, dict[str, Intervals]] = defaultdict(dict)
-    for fact, extent in fault.effects.items():
-        if fact.kind in ("down", "paused") and fact.host in table.run.ensemble:
-            yield from (ServerAbsence(fact.kind, fact.host, fault, *span) for span in extent.recorded)
-        elif fact.kind == "drops":
-            dropped_links[fact.host][fact.peer] = dropped_links[fact.peer][fact.host] = extent.recorded
-    quorum, coordinators = quorum_at(table, fault.since), table.run.coordinators
-    for host in table.run.ensemble:
-        unreachable = dropped_links[host].keys()
-        if not unreachable:
-            continue
-        if coordinators:
-            reaches_enough = 2 * len(unreachable & coordinators) < len(coordinators)
-        else:
-            reaches_enough = quorum.is_quorum(table.run.ensemble.keys() - unreachable)
-        if not reaches_enough:
-            yield from (ServerAbsence("isolated", host, fault, *span) for span in union(dropped_links[host].values()))
-
-
-class EvidenceCheck(NamedTuple):
-    """A check for one piece of evidence, and the explanation to show if the evidence is missing."""
-
-    is_shown: Callable[[Occurrence], bool]
-    if_missing: str
 
 
 EVIDENCE_CHECKS: dict[str, EvidenceCheck] = {}
-"""All evidence checks, by the name that histories use."""
+"""The core's evidence checks, by the name that histories use."""
 
 
 def _evidence(if_missing: str, key: str = "") -> Callable[[Callable[[Occurrence], bool]], EvidenceCheck]:
@@ -141,20 +50,6 @@ def _failover(occurrence: Occurrence) -> bool:
         for old in occurrence.deposed
         for win in occurrence.wins
     )
-
-
-@_evidence("no other candidate took over the lease")
-def _lease_failover(occurrence: Occurrence) -> bool:
-    """Returns True if a candidate started working as leader, and the previous leader was another candidate."""
-    return bool(occurrence.during(_lease_takeovers(occurrence.table)))
-
-
-@derived
-def _lease_takeovers(table: Table) -> list[Op]:
-    """Returns the first work report of each leadership that followed another candidate's leadership."""
-    firsts = [op for leadership in lease_leaderships.leaderships(table) for op in leadership.work_reports[:1]]
-    firsts.sort(key=lambda op: op.time)
-    return [op for previous, op in pairwise(firsts) if op.process != previous.process]
 
 
 @_evidence("no server restarted during an election")
@@ -332,132 +227,6 @@ def _lagging_replica(occurrence: Occurrence) -> bool:
         for replica in occurrence.table.run.ensemble
         if old.how == "down" and replica != old.host
     )
-
-
-# ---- the application's clients ----
-
-
-@_evidence("no reply to the application was lost")
-def _lost_reply(occurrence: Occurrence) -> bool:
-    """Returns True if one of the scenario's faults really dropped a reply to an application, or degraded its links."""
-    hosts = occurrence.table.run.application_services
-    return any(fact.kind == "degraded" and fact.host in hosts for fault in occurrence.faults for fact in fault.effects)
-
-
-@_evidence("no proxy was restarted")
-def _proxy_restart(occurrence: Occurrence) -> bool:
-    """Returns True if a fault took a proxy down, and started it again."""
-    return any(
-        fault.stopped and fact.kind == "down" and fact.host in occurrence.table.run.proxies
-        for fault in occurrence.faults
-        for fact in fault.effects
-    )
-
-
-@_evidence("the old leader did not come back as a follower")
-def _old_primary_back(occurrence: Occurrence) -> bool:
-    """Returns True if a leader that a fault had taken away later reported that it follows another server."""
-    return any(
-        op.value.role == "FOLLOWING" and op.time > old.since
-        for old in occurrence.deposed
-        for op in occurrence.during(occurrence.table.by_host("state")[old.host])
-    )
-
-
-@_evidence("no other server took over while the leader was silent toward the application")
-def _silent_primary(occurrence: Occurrence) -> bool:
-    """Returns True if a leader was replaced while its clients got neither an answer nor a refusal from it."""
-    run = occurrence.table.run
-    # The services that an application depends on may include a finished job, such as a migration. Faults skip those.
-    clients = {application.host for application in run.applications.values()} & run.services.keys()
-    for old in occurrence.deposed:
-        unheard_by = {fact.host for fact in old.fault.effects if fact.kind == "drops" and fact.peer == old.host}
-        is_silent = old.how != "isolated" or unheard_by.issuperset(clients)
-        if is_silent and any(win.process != old.host and old.since < win.time < old.until for win in occurrence.wins):
-            return True
-    return False
-
-
-@_evidence("no other server took over after the leader was asked to step down")
-def _switchover(occurrence: Occurrence) -> bool:
-    """Returns True if another server became the leader after a request to step down."""
-    return any(
-        win.process not in request.value.hosts and win.time > request.since
-        for request in occurrence.faults
-        if request.is_request
-        for win in occurrence.wins
-    )
-
-
-@_evidence("the leader did not change while the first server or Sentinel was down")
-def _dead_seed(occurrence: Occurrence) -> bool:
-    """Returns True if a leader was elected while the first member or the first coordinator was down."""
-    run = occurrence.table.run
-    seeds = {*list(run.voters)[:1], *run.coordinators[:1]}
-    return any(
-        fact.kind == "down" and fact.host in seeds and win.time in extent.recorded
-        for fact, extent in occurrence.faults[0].effects.items()
-        for win in occurrence.wins
-    )
-
-
-@_evidence("the application was not kept from the cluster for half a minute")
-def _long_outage(occurrence: Occurrence) -> bool:
-    """Returns True if a fault blocked an application's links for at least `LONG_OUTAGE_NS`."""
-    hosts = occurrence.table.run.application_services
-    return any(
-        fact.kind == "drops" and fact.host in hosts and extent.recorded.length_ns >= LONG_OUTAGE_NS
-        for fault in occurrence.faults
-        for fact, extent in fault.effects.items()
-    )
-
-
-@_evidence("no proxy changed its address, and no leader was elected after it or the Sentinels had changed theirs")
-def _changed_address(occurrence: Occurrence) -> bool:
-    """Returns True if a client had to look up a new address: that of a proxy, a Sentinel or the new leader."""
-    run = occurrence.table.run
-    moved = {host for fault in occurrence.faults for host in fault.value.moved}
-    have_coordinators_moved = bool(run.coordinators) and moved.issuperset(run.coordinators)
-    return not moved.isdisjoint(run.proxies) or any(
-        have_coordinators_moved or win.process in moved for win in occurrence.wins
-    )
-
-
-# ---- pods on Kubernetes ----
-
-
-def _replacements(occurrence: Occurrence) -> dict[str, int]:
-    """Maps each member that a scenario took down, by deleting its pod, to when its new container started, in ns."""
-    starts: dict[str, int] = {}
-    for op in occurrence.during(occurrence.table.ops("kubelet")):
-        if op.value.event != "started":
-            continue
-        for absence in occurrence.absences:
-            if absence.how == "down" and absence.host == op.value.host and absence.fault.since < op.time:
-                starts.setdefault(absence.host, op.time)
-    return starts
-
-
-@_evidence("the deleted pod was not the leader, or its replacement did not start")
-def _leader_pod_replaced(occurrence: Occurrence) -> bool:
-    """Returns True if the leader's pod was deleted, and its server started in a new pod."""
-    return any(old.host in _replacements(occurrence) for old in occurrence.deposed)
-
-
-@_evidence("the deleted pod's replacement did not start during the partition")
-def _replaced_in_partition(occurrence: Occurrence) -> bool:
-    """Returns True if a server started in a new pod while it was isolated."""
-    starts = _replacements(occurrence)
-    return any(
-        absence.how == "isolated" and absence.since < starts.get(absence.host, FOREVER) < absence.until
-        for absence in occurrence.absences
-    )
-
-
-@_evidence("not every member's pod was deleted and replaced")
-def _all_pods_replaced(occurrence: Occurrence) -> bool:
-    """Returns True if every member's pod was deleted, and its server started in a new pod."""
-    return _replacements(occurrence).keys() == occurrence.table.run.ensemble.keys()
 
 
 # ---- disks and restarts ----

@@ -10,7 +10,7 @@ The rules:
     (`checker.conclusions.scenario_evidence`).
 2.  Only the occurrence's own verified faults count. If it has none, it missed.
 3.  Evidence that this version of Onethrone does not know counts as missing.
-4.  On Kubernetes, partitions outlast the liveness probe. So any scenario may also cover `long-partition`.
+4.  A plug-in can let the faults of any scenario cover a certain other one too (`Checks.shared_scenarios`).
 
 Example: a voter is killed, and only restarts after the next leader was elected. That counts as tried, but not reached.
 """
@@ -23,7 +23,9 @@ from typing import Annotated
 
 import msgspec
 
-from onethrone.checker.conclusions.scenario_evidence import EVIDENCE_CHECKS, Occurrence
+from onethrone.checker.analysis.occurrences import EvidenceCheck, Occurrence
+from onethrone.checker.checks import CHECKS, checks_of
+from onethrone.checker.conclusions.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.table import Table
 from onethrone.checker.text.plural import join_with_and, plural
@@ -53,11 +55,8 @@ class Reach(msgspec.Struct, frozen=True):
             return self.impossible or "did not run; a long enough campaign runs every scenario"
         if self.reached:
             return None
-        problem = (
-            EVIDENCE_CHECKS[self.lacked].if_missing
-            if self.lacked in EVIDENCE_CHECKS
-            else "its faults did not take effect"
-        )
+        check = find_evidence(self.lacked)
+        problem = check.if_missing if check else "its faults did not take effect"
         attempts = "1 attempt" if self.tried == 1 else f"{self.tried:,} attempts"
         return f"in {attempts}, {problem}"
 
@@ -71,14 +70,14 @@ def measure_reach(table: Table) -> dict[str, Reach]:
     starts = [faults[0].since for label, faults in occurrences.items() if label] + [
         op.time for op in table.ops("phase")
     ]
+    shared = [name for checks in checks_of(run.plugins) for name in checks.shared_scenarios if name in scenarios]
     for label, faults in occurrences.items():
         if (name := label.rpartition(".")[0]) in scenarios:
             until = min((time for time in starts if time > faults[-1].since), default=table.last_time)
             scenarios[name] += _reach(table.written, faults, until, run.scenarios[name])
-            if run.kubernetes and name != _LONG_PARTITION and _LONG_PARTITION in scenarios:
-                as_long_partition = _reach(table.written, faults, until, run.scenarios[_LONG_PARTITION])
-                if as_long_partition.reached:
-                    scenarios[_LONG_PARTITION] += as_long_partition
+            for other in shared:
+                if other != name and (also := _reach(table.written, faults, until, run.scenarios[other])).reached:
+                    scenarios[other] += also
     return scenarios | {name: Reach(impossible=why) for name, why in run.impossible_scenarios.items()}
 
 
@@ -91,12 +90,18 @@ def _reach(table: Table, faults: list[RecordedFault], until: int, evidence: list
     if not verified:
         return Reach(tried=1)
     occurrence = Occurrence(table, verified, until)
-    missing = (
-        name for name in evidence if name not in EVIDENCE_CHECKS or not EVIDENCE_CHECKS[name].is_shown(occurrence)
-    )
-    if first_missing := next(missing, ""):
-        return Reach(tried=1, lacked=first_missing)
+    for name in evidence:
+        check = find_evidence(name)
+        if check is None or not check.is_shown(occurrence):
+            return Reach(tried=1, lacked=name)
     return Reach(tried=1, reached=1)
+
+
+def find_evidence(name: str) -> EvidenceCheck | None:
+    """Returns the check for a piece of evidence, or None. It loads plug-ins only if the core does not know the name."""
+    if not name or name in EVIDENCE_CHECKS:
+        return EVIDENCE_CHECKS.get(name)
+    return next(filter(None, (load().scenario_evidence.get(name) for _, load in CHECKS.installed())), None)
 
 
 def unreached(scenarios: Mapping[str, Reach]) -> dict[str, str]:

@@ -10,6 +10,7 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.analysis import failovers, tcp_backoff
+from onethrone.checker.checks import VerdictPart
 from onethrone.checker.conclusions.insufficient_testing import FAULTS_UNKNOWN, effective_faults
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.table import Table
@@ -23,14 +24,12 @@ from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.checker.violations import dns_outages
 from onethrone.checker.violations.impact import ImpactSentence, describe_causes, impact_of, worst_first
-from onethrone.plugins.applications.checker import downtime_text
-from onethrone.plugins.applications.checker.downtime import ApplicationSummary
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
 MEASURED = ("durability", "unique-leader")
 """The guarantees that a run with `replication` measures even if they are not enforced."""
+_LEADER_TIMES = ("longest_leaderless_s", "longest_boot_s")
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
@@ -44,15 +43,15 @@ class LongestTimes(msgspec.Struct, frozen=True):
     """The longest time, in the same span, in which clients tried to write and no write was acknowledged."""
     boot_s: Seconds | None = None
     """The time from the first start until the first leader."""
-    application_wait_s: Seconds | None = None
+    routed_wait_s: Seconds | None = msgspec.field(default=None, name="application_wait_s")
     """The longest time in which Onethrone's own client could not write through the proxy or the Sentinels."""
 
     @classmethod
     def of(cls, results: Collection[Result]) -> LongestTimes:
-        """Reads the times from the results of `convergence` or `failover`, and of `durability`."""
+        """Reads the times from the results of the guarantee on failovers, and of `durability`."""
         checked = {result.name: result.stats for result in results if result.checked}
         measured = {result.name: result.stats for result in results}
-        liveness = measured.get("convergence", measured.get("failover", {}))
+        liveness = next((stats for stats in measured.values() if not stats.keys().isdisjoint(_LEADER_TIMES)), {})
         return cls(
             liveness.get("longest_leaderless_s"),
             checked.get("convergence", {}).get("longest_without_leader_s"),
@@ -71,7 +70,7 @@ class LongestTimes(msgspec.Struct, frozen=True):
         times_s = {
             "Longest time without a leader": self.leaderless_s,
             "Longest time without an acknowledged write": self.without_write_s,
-            "Longest write outage through the proxy or Sentinels": self.application_wait_s,
+            "Longest write outage through the proxy or Sentinels": self.routed_wait_s,
             "Time from startup to the first leader": self.boot_s,
         }
         return " ".join(f"{name}: {format_duration(time_s)}." for name, time_s in times_s.items() if time_s is not None)
@@ -102,25 +101,24 @@ class Untestable(msgspec.Struct, frozen=True, omit_defaults=True):
         unreported = {r.name: r.reasons[0] for r in results if not r.checked and r.reasons and not r.stats}
         guarantees = {
             name: str(why.get(name) or f"not enforced for {run.system or 'this system'}")
-            for name, guarantee in catalog.guarantees_of(run.election).items()
+            for name, guarantee in catalog.guarantees_of(run.election, run.plugins).items()
             if name in run.unchecked or (guarantee.opt_in and name not in run.enforced_opt_ins)
             if guarantee.applies_to(run)
         }
         guarantees |= {name: reason for name, reason in unreported.items() if name not in guarantees}
-        if run.lease:  # a missed deadline and work after expiry are reported even if they are not enforced
-            guarantees.pop("failover", None)
-            guarantees.pop("lease-expiry", None)
+        declared = catalog.guarantees(run.plugins)
+        omitted = [name for name, guarantee in declared.items() if guarantee.always_measured]
         if run.replication:
-            omitted = [name for name, guarantee in catalog.guarantees().items() if guarantee.needs_election]
+            omitted += [name for name, guarantee in declared.items() if guarantee.needs_election]
             if run.client_timeout_s and not run.workload:
                 omitted += MEASURED
-            guarantees = {name: reason for name, reason in guarantees.items() if name not in omitted}
+        guarantees = {name: reason for name, reason in guarantees.items() if name not in omitted}
         return cls(run.impossible_faults | (end.impossible_faults if end else {}), guarantees)
 
     @property
     def declarable(self) -> dict[str, str]:
         """The untested guarantees that the user could make testable, by declaring them or adding a log pattern."""
-        internal = [name for name, guarantee in catalog.guarantees().items() if "internals" in guarantee.needs]
+        internal = [one.name for one in map(catalog.find, self.guarantees) if one and "internals" in one.needs]
         return {name: why for name, why in self.guarantees.items() if name not in internal}
 
     @property
@@ -158,14 +156,15 @@ def _named(noun: str, names: Collection[str]) -> str:
     return f"the {join_with_and(list(names))} {noun}{'s' if len(names) > 1 else ''}"
 
 
-def stat_labels(guarantee: str) -> Mapping[str, str]:
+def stat_labels(guarantee: str, plugins: Collection[str] = ()) -> Mapping[str, str]:
     """Returns a guarantee's display labels for its statistics, or {} if the guarantee is not built in."""
-    return catalog.guarantees()[guarantee].stat_labels if guarantee in catalog.guarantees() else {}
+    declared = catalog.guarantees(plugins).get(guarantee) or catalog.find(guarantee)
+    return declared.stat_labels if declared else {}
 
 
-def label(guarantee: str, key: str) -> str:
+def label(guarantee: str, key: str, plugins: Collection[str] = ()) -> str:
     """Returns the display label, without a unit, for one key of a guarantee's `Result.stats`."""
-    return stat_labels(guarantee).get(key, key.removesuffix("_s").replace("_", " "))
+    return stat_labels(guarantee, plugins).get(key, key.removesuffix("_s").replace("_", " "))
 
 
 class Summary(NamedTuple):
@@ -183,7 +182,7 @@ def summarize(
     untestable: Untestable,
     reasons: Sequence[Reason],
     table: Table,
-    applications: Sequence[ApplicationSummary] = (),
+    parts: Sequence[VerdictPart] = (),
 ) -> Summary:
     """Returns the headline, details and full text that describe a verdict.
 
@@ -193,13 +192,13 @@ def summarize(
         untestable: The faults and guarantees that the run could not test.
         reasons: Why the run is inconclusive. Must not be empty for an inconclusive run.
         table: The run's table of facts.
-        applications: What happened to the user's applications.
+        parts: The plug-ins' parts of the verdict.
     """
     run, words, listed = table.run, table.run.words, list(results.values())
     summaries = _summaries(valid, results, words)
     warnings = impact_of((warning for result in listed for warning in result.warnings), listed, words)
     if valid is True:
-        head = _summarize_passed(table, results, _describe_held(summaries), warnings, applications)
+        head = _summarize_passed(table, results, _describe_held(summaries), warnings, parts)
     else:
         if valid is False:
             head = _summarize_failed(listed, words)
@@ -207,12 +206,13 @@ def summarize(
             head = _one_part(_describe_inconclusive(reasons, results, words))
         system = f"System under test: {run.cluster_under_test}." if run.faults_known else ""
         head = _extend_text(head, _describe_warnings("Warnings", warnings), system)
-    head = _extend_text(head, downtime_text.sentences(applications, run.cluster_under_test))
+    head = _extend_text(head, *(part.describe(run.cluster_under_test) for part in parts))
     accepted = impact_of((warning for result in listed for warning in result.accepted), listed, words)
     longest = LongestTimes.of(listed).sentence
     remarks = [guarantee.remark(summary) for guarantee, summary in summaries]
-    parts = [*remarks, longest] if catalog.election_of(results) == THROUGH_LEASE else [longest, *remarks]
-    parts += [
+    # If the contenders are not the servers, the remarks say how well their leadership could be observed at all.
+    rest = [*remarks, longest] if run.election_model.outside_contenders else [longest, *remarks]
+    rest += [
         _describe_warnings("Accepted warnings", accepted),
         _describe_custom_guarantees(results),
         _describe_ineffective_faults(table),
@@ -222,8 +222,8 @@ def summarize(
     ]
     if names := dns_outages.listed(listed):
         head = _with_dns_outages(head, valid, names)
-    details = append_sentences(head, *(part for part in parts if part not in (longest, untestable.sentence))).details
-    return append_sentences(head, *parts)._replace(details=details)
+    details = append_sentences(head, *(one for one in rest if one not in (longest, untestable.sentence))).details
+    return append_sentences(head, *rest)._replace(details=details)
 
 
 def _describe_warnings(label: str, warnings: Sequence[ImpactSentence]) -> str:
@@ -320,7 +320,7 @@ def _summarize_passed(
     results: Mapping[str, Result],
     held: Sequence[str],
     warnings: Sequence[ImpactSentence],
-    applications: Sequence[ApplicationSummary],
+    parts: Sequence[VerdictPart],
 ) -> Summary:
     """Returns the summary of a passed run. `held` has a clause for each guarantee that held.
 
@@ -331,7 +331,7 @@ def _summarize_passed(
     faults = f"{plural(len(fault_types), 'verified fault')} of {plural(len(set(fault_types)), 'type')}"
     details = f"Under {faults}, {join_with_and(held, last_comma=True) or 'no enforced guarantee was violated'}."
     if not warnings:
-        headline = passed_headline(run.cluster_under_test, count, applications)
+        headline = passed_headline(run.cluster_under_test, count, parts)
         return Summary(f"{headline}. {details}", headline, details)
     details = (
         f"Otherwise, {describe_cluster(run.cluster_under_test)} had no violations{_in_failovers(count)}. {details}"
@@ -342,13 +342,14 @@ def _summarize_passed(
     return Summary(" ".join(filter(None, text)), f"PASSED WITH WARNINGS: {worst.brief}", details)
 
 
-def passed_headline(cluster: str, failover_count: int, applications: Sequence[ApplicationSummary] = ()) -> str:
+def passed_headline(cluster: str, failover_count: int, parts: Sequence[VerdictPart] = ()) -> str:
     """Returns the headline of a run that passed without warnings, without a period.
 
-    If the run has applications, the headline is about them.
+    It is about the cluster, unless one of the plug-ins' `parts` has its own.
     """
-    if applications:
-        return downtime_text.passed_headline(applications, failover_count)
+    for part in parts:
+        if headline := part.passed_headline(failover_count):
+            return headline
     return f"PASSED: {describe_cluster(cluster)} had no violations{_in_failovers(failover_count)}"
 
 
@@ -398,17 +399,16 @@ def _summaries(
     valid: Valid, results: Mapping[str, Result], words: Vocabulary
 ) -> list[tuple[Guarantee, GuaranteeSummary]]:
     """Pairs each built-in guarantee that has a result with the data that its sentences are built from."""
-    guarantees = catalog.guarantees()
     return [
-        (guarantees[name], GuaranteeSummary(result, words, valid, results))
+        (guarantee, GuaranteeSummary(result, words, valid, results))
         for name, result in results.items()
-        if name in guarantees
+        if (guarantee := catalog.find(name))
     ]
 
 
 def _describe_custom_guarantees(results: Mapping[str, Result]) -> str:
     """Returns a sentence that names the custom guarantees that held, or "" if there are none."""
-    held = [name for name, result in results.items() if name not in catalog.guarantees() and result.status == "passed"]
+    held = [name for name, result in results.items() if not catalog.find(name) and result.status == "passed"]
     return f"Your guarantee{'s' if len(held) > 1 else ''} {join_with_and(held)} held." if held else ""
 
 

@@ -33,6 +33,7 @@ from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.interface import DeadlineSpec, Guarantee, Requirement, ViolationType, by_number
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import DNS_FAULT, Reason, Result, format_duration, seconds
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases
 from onethrone.checker.text.plural import join_with_and, plural
@@ -554,6 +555,7 @@ NOT_FOLLOWING = ViolationType(
 
 DID_NOT_REJOIN = ViolationType(
     code="did-not-rejoin",
+    levels=ALWAYS_WARNING,
     requires=Requirement(lambda table, _: table.run.replication, "the system has no primary with replicas"),
     severity="medium",
     title="a diverged member did not rejoin",

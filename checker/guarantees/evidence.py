@@ -26,6 +26,7 @@ from onethrone.checker.facts.leaderships import ReportedLeadership, hosts_of, le
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.model.levels import HARMLESS_UNLESS_RULED_OUT
 from onethrone.checker.model.results import Reason, Result
 from onethrone.checker.model.schema import CastVote, State
 from onethrone.checker.text.plural import join_with_and
@@ -171,6 +172,7 @@ def _add_too_few(table: Table, findings: Findings, leadership: ReportedLeadershi
 
 NO_QUORUM = ViolationType(
     code="no-quorum",
+    levels=HARMLESS_UNLESS_RULED_OUT,
     severity="high",
     title="a leader was elected without a quorum",
     impact=lambda of: f"{of.servers} became {of.words.leader} without a quorum",
@@ -179,6 +181,8 @@ NO_QUORUM = ViolationType(
 
 NO_EVIDENCE = ViolationType(
     code="no-evidence",
+    # A system without this guarantee simply does not report the votes behind its elections.
+    levels=HARMLESS_UNLESS_RULED_OUT,
     severity="high",
     title="a leader logged no proof that a quorum supported it",
     impact=lambda of: f"{of.servers} became {of.words.leader} without reporting a quorum",

@@ -25,6 +25,7 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.facts.values import StaleRead
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType
+from onethrone.checker.model.levels import HARMLESS_UNLESS_RULED_OUT
 from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_age, seconds
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases
 from onethrone.checker.text.plural import plural
@@ -202,6 +203,8 @@ def _remark(summary: GuaranteeSummary) -> str:
 
 STALE_READ = ViolationType(
     code="stale-read",
+    # Most systems serve reads from their followers, and never promised that these are up to date.
+    levels=HARMLESS_UNLESS_RULED_OUT,
     severity="critical",
     title="a read missed a committed value",
     impact=_stale_reads,

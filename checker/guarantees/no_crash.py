@@ -12,7 +12,7 @@ The first of these rules that applies to an exit decides:
     setup failed, an exit that a restart policy handles is not checked either.
 2.  It is explained during a fault of the server's data or own DNS name, and while its disk is `broken`.
 3.  It is by design if the system declares it so, and a fault that permits it ended at most `boot_s` ago or the run is
-    shutting down. A system that is only known by a label or a Lease may exit during any fault, and soon after it.
+    shutting down.
 4.  A server that may not be a member is free to exit.
 5.  A SIGKILL that we did not send makes the run inconclusive.
 6.  It is explained until the server has rejoined after a fault of its data, DNS name or disk, or after a power cut that
@@ -26,19 +26,16 @@ fault had ended, and the run went on for one failover deadline after that fault.
 agent (`Replication.agent`) hides such exits. Its server cannot start if it is still booting at the end, beyond
 `boot_s`, and the agent has logged the same error for a whole failover deadline. A merely slow server logs no error.
 
-The same rules apply to the abort of a server's child process. Any other death of a child is only mentioned. The exits
-of candidates are not checked. A lock service is not under test, so its crash makes the run inconclusive.
-
-On Kubernetes, an exit that a probe or the deletion of the pod caused is not a crash either
-(`plugins.kubernetes.checker.kubelet`).
+The same rules apply to the abort of a server's child process. Any other death of a child is only mentioned. Only
+servers are checked. If a supervisor runs them, its plug-in extends these rules through `ExitRules`.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import pairwise, takewhile
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from onethrone.checker.analysis import reported_errors
 from onethrone.checker.deadlines.boots import boots
@@ -50,43 +47,26 @@ from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import VIOLATIONS_MAX, Reason, Result, ViolationRecord, seconds
 from onethrone.checker.model.schema import Stopped
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases
 from onethrone.checker.text.plural import plural
 from onethrone.checker.violations.dns_outages import dns_outage
 from onethrone.checker.violations.findings import Findings
-from onethrone.plugins.kubernetes.checker import kubelet, marked_leaders, pod_restarts, stuck_pods
 
 POWER_CUT: Final = "power-cut"
 """The fault type that loses unsynced data. It lists the same effects as a kill, so only its name identifies it."""
 
-Cause = Literal[
-    "ours",
-    "explained",
-    "by_design",
-    "non_members",
-    "rejoining",
-    "children",
-    "killed",
-    "crash",
-    "kubernetes",
-    "oom",
-    "maybe-probe",
-    "maybe-sidecar",
-]
 COUNTED: Final = {
     "explained": "exits caused by a fault",
     "by_design": "exits by design",
     "non_members": "exits of non-members",
     "rejoining": "exits while rejoining",
-    "kubernetes": "exits caused by Kubernetes",
 }
+"""The causes that are only counted, with their labels."""
 UNCLEAR: Final = {
     "killed": ("killed", "and no fault sent that signal"),
-    "oom": ("killed", "because it ran out of memory (OOMKilled); check the container's memory limit"),
-    "maybe-sidecar": ("killed", "and another container in its pod may have told it to shut down"),
-    "maybe-probe": ("maybe-probe", "and Kubernetes did not report whether a probe had killed it"),
 }
 """The causes that make a run inconclusive, each with the code of the reason and the end of its message."""
 
@@ -95,40 +75,67 @@ class Exit(NamedTuple):
     """A `stopped` or `child-exited` op, and its cause."""
 
     op: Op
-    cause: Cause
+    cause: str
+    """Either "ours", "children", "crash", or a key of `ExitRules.counted` or `ExitRules.unclear`."""
 
 
-def check(table: Table) -> Result:
+class ExitRules:
+    """The rules that depend on who runs the servers. These defaults are for servers that Onethrone starts itself."""
+
+    counted: Mapping[str, str] = COUNTED
+    unclear: Mapping[str, tuple[str, str]] = UNCLEAR
+    restarts_promptly = True
+    """False if restarts may be delayed. Then only `proof_of_crash_loop` can show that a server cannot start."""
+
+    def exits(self, table: Table, host: str) -> list[Exit]:
+        """Returns each exit of a host's server or of its child processes, in order, with its cause."""
+        return list(_exits(table, host, self))
+
+    def may_exit(self, table: Table, stopped: Stopped) -> Intervals:
+        """Returns when such an exit is by design, although the system does not declare that."""
+        return NEVER
+
+    def proof_of_crash_loop(self, table: Table, failed: list[Op], healed_at: int) -> Op | None:
+        """Returns the exit to report, if the supervisor's records prove that a server cannot start.
+
+        `failed` has the server's last failed starts, latest first. `healed_at` is when the last fault ended, in ns.
+        """
+        return None
+
+    def add_findings(self, table: Table, findings: Findings) -> None:
+        """Adds the findings about what the supervisor itself did to the servers."""
+
+
+UNSUPERVISED: Final = ExitRules()
+
+
+def check(table: Table, rules: ExitRules = UNSUPERVISED) -> Result:
     """Checks the exits of all servers. It takes the run's table, because an exit concerns all groups of a process."""
     came_up = table.ops("phase") or (table.end and table.end.complete)  # otherwise the run says what went wrong
-    exits_of = _exits_in_pod if table.run.kubernetes else _exits
-    by_host = [
-        list(exits_of(table, host)) for host in table.run.ensemble if came_up and host not in table.run.candidates
-    ]
+    servers = [host for host in table.run.ensemble if host not in table.run.election_model.outside_contenders]
+    by_host = [rules.exits(table, host) for host in servers if came_up]
     exits = sorted((one for own in by_host for one in own), key=lambda one: one.op.time)
     findings, reasons = Findings(table, GUARANTEE.name), []
     for op, cause in exits:
-        if cause in UNCLEAR:
-            code, conclusion = UNCLEAR[cause]
+        if cause in rules.unclear:
+            code, conclusion = rules.unclear[cause]
             reasons.append(_reason(code, op, conclusion))
         elif cause == "crash":
             reasons += _report_violation(table, findings, CRASH, op, "and no fault explains it")
     for own in by_host:
-        reasons += _check_last_starts(table, findings, [one for one in own if one.op.f == "stopped"])
+        reasons += _check_last_starts(table, findings, [one for one in own if one.op.f == "stopped"], rules)
     if table.run.replication and table.run.replication.agent:
         for host in table.run.voters:
             _check_last_boot(table, findings, host)
     _check_restart_loops(table, findings)
-    pod_restarts.check_probes(table, findings)
-    pod_restarts.check_probe_loops(table, findings, CANNOT_START)
-    stuck_pods.check(table, findings)
-    result = findings.result(_stats(exits), reasons)
-    result.stats["crashes"] = len(_crashes(result)) + result.more_violations
-    result.dns_outages = list(_dns_outages(table, exits))[:VIOLATIONS_MAX]
+    rules.add_findings(table, findings)
+    result = findings.result(_stats(exits, rules), reasons)
+    result.stats["crashes"] = len(crashes(result)) + result.more_violations
+    result.dns_outages = list(_dns_outages(table, exits, rules))[:VIOLATIONS_MAX]
     return result
 
 
-def _crashes(result: Result) -> list[ViolationRecord]:
+def crashes(result: Result) -> list[ViolationRecord]:
     """Returns the result's findings about servers that crashed or could not restart, whatever their level."""
     return [finding for finding in result.findings if finding.code in (CRASH.code, CANNOT_START.code)]
 
@@ -151,22 +158,12 @@ def _describe_restart_loops(of: Phrases) -> str:
     return f"{of.servers} {'were' if len(of.hosts) > 1 else 'was'} in a restart loop ({restarts})"
 
 
-def store_reasons(table: Table) -> list[Reason]:
-    """Returns an inconclusive reason for each crash or unclear exit of a lock service's server."""
-    result = check(table)
-    crashes = [
-        Reason("crashed", f"at {seconds(one.time)} s, {one.message}", tuple(one.servers)) for one in _crashes(result)
-    ]
-    return [*crashes, *result.inconclusive]
-
-
 # ---- what each exit counts as ----------------------------------------------------------------------------------------
 
 
-def _exits(table: Table, host: str) -> Iterable[Exit]:
-    """Yields each exit of a host's server or of its child processes, in order, with its cause."""
+def _exits(table: Table, host: str, rules: ExitRules) -> Iterable[Exit]:
     previous_at, our_stop = -FOREVER, None
-    for op, *repeats in _reports(table, host):
+    for op, *repeats in exit_reports(table, host):
         # Only the host knows whether we asked for an exit that the server has reported first.
         host_reports = [one for one in repeats if op.value.pid in (None, one.value.pid)]
         was_asked = op.value.asked or (op.value.is_graceful and any(one.value.asked for one in host_reports))
@@ -178,42 +175,9 @@ def _exits(table: Table, host: str) -> Iterable[Exit]:
         elif _may_be_shutdown(table, op) or _is_during_failed_setup(table, op):
             yield Exit(op, "ours")
         else:
-            yield Exit(op, _cause(table, op, previous_at, _is_rejoining(table, op, our_stop)))
+            yield Exit(op, cause_of(table, op, previous_at, _is_rejoining(table, op, our_stop), rules))
         if op.f == "stopped":
             previous_at = op.time
-
-
-def _exits_in_pod(table: Table, host: str) -> list[Exit]:
-    """Returns the exits of a pod's container, and those of a server that was restarted inside it, in order."""
-    ending = table.when("stopping", "restarting", of=host).may
-    repeated = {same[0].index for same in _reports(table, host) if ending.touches(same[0].earliest, same[-1].latest)}
-    exits = [one for one in _exits(table, host) if one.op.index not in repeated]
-    previous_at = -FOREVER
-    for container in kubelet.containers(table, host):
-        if container.end:
-            exits.append(Exit(container.as_stopped(), _cause_in_pod(table, container, previous_at)))
-            previous_at = container.end.latest
-    return sorted(exits, key=lambda one: one.op.time)
-
-
-def _cause_in_pod(table: Table, container: kubelet.ContainerRun, previous_at: int) -> Cause:
-    """Classifies the exit of a container. `previous_at` is when the pod's previous container ended."""
-    op, ended_by = container.as_stopped(), kubelet.ended_by(table, container)
-    if ended_by == "fault":
-        return "ours"
-    if ended_by in ("probe", "deletion"):
-        return "kubernetes"
-    if container.end and container.end.value.reason == "OOMKilled":
-        return "oom"
-    if any(fault.value.process and container.host in fault.value.hosts for fault in table.faults_at(op.latest)):
-        return "explained"  # a container ends if the program that the fault has hit is its main one
-    started_at = max(previous_at, container.since - kubelet.NOTICE_NS)
-    is_rejoining = previous_at > -FOREVER and op.time <= _rejoined_at(table, container.host, started_at)
-    cause = _cause(table, op, previous_at, is_rejoining)
-    has_sidecars = container.end is not None and container.end.value.has_sidecars
-    if cause == "crash" and ended_by == "itself" and op.value.is_graceful and has_sidecars:
-        return "maybe-sidecar"
-    return "maybe-probe" if ended_by == "maybe-probe" and cause in ("crash", "killed") else cause
 
 
 def _is_during_failed_setup(table: Table, op: Op) -> bool:
@@ -225,7 +189,7 @@ def _is_during_failed_setup(table: Table, op: Op) -> bool:
     return op.value.restarts and not has_begun and table.end is not None and not table.end.complete
 
 
-def _reports(table: Table, host: str) -> list[list[Op]]:
+def exit_reports(table: Table, host: str) -> list[list[Op]]:
     """Returns a host's exit reports, grouped by exit. The server and its host may both report the same exit."""
     exits: list[list[Op]] = []
     same: list[Op] = []
@@ -296,7 +260,7 @@ def _may_be_shutdown(table: Table, op: Op) -> bool:
     return is_late and (stopped.pid is None or not any(marked))
 
 
-def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
+def cause_of(table: Table, op: Op, previous_at: int, is_rejoining: bool, rules: ExitRules) -> str:
     """Classifies an exit that Onethrone did not cause, for example as "crash", "by_design" or "explained" (by a fault).
 
     `previous_at` is the time of the server's previous exit. The module's docstring lists the rules.
@@ -306,7 +270,7 @@ def _cause(table: Table, op: Op, previous_at: int, is_rejoining: bool) -> Cause:
         return "explained"
     permitted = [_permitted(table, fault_type) for fault_type in op.value.permitted_by]
     if op.value.is_abort or op.value.is_sigkill or not is_rejoining:  # a failed start counts toward `cannot-start`
-        permitted.append(marked_leaders.may_exit(table, op.value))
+        permitted.append(rules.may_exit(table, op.value))
     if union(permitted).touches(op.earliest, op.latest):
         return "by_design"
     if _may_be_outsider(table, op):
@@ -378,7 +342,7 @@ def _states(table: Table, host: str, has_joined: bool) -> Intervals:
     return instants - table.when("stopped", of=host).recorded
 
 
-def _rejoined_at(table: Table, host: str, time: int) -> int:
+def rejoined_at(table: Table, host: str, time: int) -> int:
     """Returns when a server had rejoined the cluster after `time`, or at least `FOREVER` if it never did.
 
     A server that kept its role may still react to an earlier error, so it gets until its next report, or at most
@@ -400,7 +364,7 @@ def _is_rejoining(table: Table, op: Op, our_stop: Op | None) -> bool:
         is_after_stop = our_stop is None or our_stop.index < join.index
         if is_after_stop and not table.when("down", of=host).may.touches(min(join.earliest, op.time), op.latest):
             return False
-    if our_stop is not None and op.time <= _rejoined_at(table, host, our_stop.time):
+    if our_stop is not None and op.time <= rejoined_at(table, host, our_stop.time):
         return True
     return op.time in _after_kills(table, host)
 
@@ -430,7 +394,7 @@ def _last_joins(table: Table, host: str) -> dict[int, Op]:
 
 def _until_rejoined(table: Table, host: str, faults: Intervals) -> Intervals:
     """Returns the times of these `faults`, each extended until the server had rejoined."""
-    return Intervals((since, _rejoined_at(table, host, until - 1)) for since, until in faults)
+    return Intervals((since, rejoined_at(table, host, until - 1)) for since, until in faults)
 
 
 @derived
@@ -450,7 +414,7 @@ def _aftereffects(table: Table, host: str) -> Intervals:
     return _until_rejoined(table, host, faults) | _in_any_group(table, host, "suspect", "recovering")
 
 
-def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> list[Reason]:
+def _check_last_starts(table: Table, findings: Findings, exits: list[Exit], rules: ExitRules) -> list[Reason]:
     """Adds a `cannot-start` violation if a server kept exiting until the end of the run, even with all faults healed.
 
     `exits` are the exits of one server. Returns inconclusive reasons if it never rejoined but the evidence is too weak.
@@ -458,24 +422,13 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
     own = [one for one in exits if one.cause != "ours" and one.op.time < table.stopping_at]
     if not own or (host := str(own[-1].op.process)) in table.hosts("outsider", FOREVER - 1):
         return []
-    unrecovered = takewhile(lambda one: _rejoined_at(table, host, one.op.time) > table.stopping_at, reversed(own))
+    unrecovered = takewhile(lambda one: rejoined_at(table, host, one.op.time) > table.stopping_at, reversed(own))
     if not (failed := [one.op for one in takewhile(lambda one: one.cause == "rejoining", unrecovered)]):
         return []
     last, healed_at = failed[0], _healed_at(table)
     conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
-    is_backing_off = table.when("restarting", of=host).may.overlapping(table.stopping_at - table.run.boot_ns, FOREVER)
-    # A server that has not yet installed its handler for SIGTERM may exit with an error when a probe kills it.
-    may_be_probe = any(op.value.probe and op.time > healed_at for op in kubelet.ops_of(table, host, "exited")[-1:])
-    if (
-        is_backing_off
-        and not may_be_probe
-        and len(failed) > 1
-        and healed_at < FOREVER
-        and kubelet.keeps_exiting(table, host)
-    ):
-        # In a fast crash loop, the kubelet removes some containers before we can read their status or their log.
-        best_known = max(failed, key=lambda op: (bool(op.value.last_lines), op.value.code is not None))
-        return _report_violation(table, findings, CANNOT_START, best_known, conclusion)
+    if proof := rules.proof_of_crash_loop(table, failed, healed_at):
+        return _report_violation(table, findings, CANNOT_START, proof, conclusion)
     stopped = table.when("stopped", of=host).recorded
     unreported_at = FOREVER if exits[-1].op is last else last.time  # a later exit shows that there was a start
     started_at = next((since for since, _ in stopped.gaps(last.time, FOREVER)), unreported_at)
@@ -483,7 +436,7 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit]) -> l
     if table.stopping_at - started_at > 2 * cycle_ns:  # its last process has outlived those that failed
         return []
     was_retried = len(failed) > 1 and stopped.within(healed_at, last.earliest)
-    if table.run.kubernetes or not was_retried or table.checked_until - healed_at < table.run.convergence_ns:
+    if not rules.restarts_promptly or not was_retried or table.checked_until - healed_at < table.run.convergence_ns:
         return [_reason("crashed", last, "and never rejoined")]
     return _report_violation(table, findings, CANNOT_START, last, conclusion)
 
@@ -552,18 +505,18 @@ def _reason(code: str, op: Op, conclusion: str) -> Reason:
     return Reason(code, f"at {seconds(op.time)} s, {_describe(op, conclusion)}", (str(op.process),))
 
 
-def _stats(exits: list[Exit]) -> dict[str, Any]:
+def _stats(exits: list[Exit], rules: ExitRules) -> dict[str, Any]:
     """Counts the exits that are not crashes by their cause, and describes the first such exit of a child process."""
-    stats: dict[str, Any] = dict(Counter(cause for op, cause in exits if op.f == "stopped" and cause in COUNTED))
+    stats: dict[str, Any] = dict(Counter(cause for op, cause in exits if op.f == "stopped" and cause in rules.counted))
     if children := [op for op, cause in exits if op.f == "child-exited" and cause != "crash"]:
         stats |= {"children": len(children), "first_child": _describe(children[0], "which does not count as a crash")}
     return stats
 
 
-def _dns_outages(table: Table, exits: list[Exit]) -> Iterator[ViolationRecord]:
+def _dns_outages(table: Table, exits: list[Exit], rules: ExitRules) -> Iterator[ViolationRecord]:
     """Yields a DNS outage record for each abnormal exit, other than a crash, during or soon after a DNS fault."""
     for op, cause in exits:
-        if cause in COUNTED and not (op.value.is_sigkill or op.value.is_graceful):
+        if cause in rules.counted and not (op.value.is_sigkill or op.value.is_graceful):
             hosts, what = [str(op.process)], f"{op.process} {op.value.describe()}"
             latest = dns.causes(table, hosts, op.time - table.run.boot_ns, op.time)[:1]
             yield from dns_outage(GUARANTEE.name, "exit", what, hosts, latest, (op.time, op.time))
@@ -610,6 +563,7 @@ CANNOT_START = ViolationType(
 )
 RESTART_LOOP = ViolationType(
     code="restart-loop",
+    levels=ALWAYS_WARNING,
     requires=Requirement(lambda table, _: table.run.services, "the run has no supporting service"),
     severity="medium",
     title="a service was in a restart loop",
@@ -623,7 +577,7 @@ GUARANTEE = Guarantee(
     ),
     category="safety",
     check=check,
-    violation_types=(CRASH, CANNOT_START, RESTART_LOOP, pod_restarts.PROBE_KILL, stuck_pods.POD_STUCK),
+    violation_types=(CRASH, CANNOT_START, RESTART_LOOP),
     presumed=True,
     per_group=False,
     stat_labels={**COUNTED, "children": "other child process exits", "first_child": "first child process exit"},

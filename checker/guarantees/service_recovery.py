@@ -32,6 +32,7 @@ from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import Reason, Result, format_duration, seconds
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.model.wording import Phrases
@@ -244,6 +245,7 @@ RULES = (
 
 UNHEALTHY = ViolationType(
     code="service-unhealthy",
+    levels=ALWAYS_WARNING,
     requires=Requirement(lambda table, _: list(_checked_services(table)), "no service passed a health check"),
     severity="high",
     title="a service never passed its health check again",
@@ -253,6 +255,7 @@ UNHEALTHY = ViolationType(
 )
 STAYED_DOWN = ViolationType(
     code="service-stayed-down",
+    levels=ALWAYS_WARNING,
     severity="high",
     title="a service exited and stayed down",
     impact=lambda of: f"{_services(of)} exited after a fault and stayed down",

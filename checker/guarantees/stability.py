@@ -27,6 +27,7 @@ from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.guarantees import rejected_writes
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import Reason, Result, format_duration, seconds
 from onethrone.checker.model.wording import Phrases
 from onethrone.checker.text.plural import plural
@@ -215,6 +216,7 @@ def _rejected_writes(of: Phrases) -> str:
 
 UNPROVOKED_FAILOVER = ViolationType(
     code="unprovoked-failover",
+    levels=ALWAYS_WARNING,
     severity="medium",
     title="a leader lost its role without a fault",
     impact=_unprovoked_failovers,
@@ -225,6 +227,7 @@ UNPROVOKED_FAILOVER = ViolationType(
 # This ranks above `lost-write`, because going back discards the writes that only the new primary had.
 FAILOVER_UNDONE = ViolationType(
     code="failover-undone",
+    levels=ALWAYS_WARNING,
     requires=Requirement(
         lambda table, _: table.run.replication and replicas.takeovers(table), "no replica was promoted"
     ),
@@ -236,6 +239,7 @@ FAILOVER_UNDONE = ViolationType(
 )
 WRITES_REJECTED = ViolationType(
     code="writes-rejected",
+    levels=ALWAYS_WARNING,
     requires=Requirement(lambda table, _: writes.acknowledgements(table.written), "no write was acknowledged"),
     severity="medium",
     title="a healthy cluster rejected most writes",

@@ -39,6 +39,7 @@ from onethrone.checker.facts.leaderships import stretches
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
+from onethrone.checker.model.levels import ALWAYS_FAILURE
 from onethrone.checker.model.results import Reason, Result, format_duration, seconds
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases
 from onethrone.checker.text.plural import plural
@@ -360,6 +361,8 @@ TWO_PRIMARIES = ViolationType(
 
 TWO_PROMOTIONS = ViolationType(
     code="two-promotions",
+    # A lock rules this out, even in a system that tolerates an old primary and so does not enforce `unique-leader`.
+    levels=ALWAYS_FAILURE,
     severity="critical",
     title="two replicas were promoted at the same time",
     impact=lambda of: f"Two replicas, {of.worst_servers}, were promoted at the same time",

@@ -46,7 +46,7 @@ def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecor
             known_until = max(1, known_until - kubelet.LATE_NS)
         record.known_until = max(1, known_until - FOLDED_MAX_NS) if record.run.lease else known_until
         table = tabulate(record, record.run)
-        results, _ = check_guarantees(table, catalog.guarantees_of(table.run.election).values())
+        results, _ = check_guarantees(table, catalog.guarantees_of(table.run.election, table.run.plugins).values())
     violations = worst_first(list(results.values()))
     return [violation for violation in violations if violation.time <= known_until and _is_final(table, violation)]
 

@@ -10,17 +10,12 @@ A *finding* is anything harmful that a check observed. Its level says what the f
 
 The level depends on the finding's code, and on whether the system *ruled it out*. It did so if the guarantee is
 enforced, and nothing tolerates this case: a known limit, a limit such as `lost_writes`, a pause that no lease can
-survive, or a setting that we only inferred.
-
->>> level_of("lost-write", is_ruled_out=True), level_of("lost-write", is_ruled_out=False)
-('failure', 'warning')
->>> level_of("lost-write", is_ruled_out=False, policy=WarningPolicy(fail_on=("lost-write",)))
-'failure'
+survive, or a setting that we only inferred. `checker.catalog.level_of` decides.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple, get_args
 
 import msgspec
@@ -41,34 +36,11 @@ class Levels(NamedTuple):
 
 
 VIOLATION: Final = Levels("failure", "warning")
-"""The levels of every code that `LEVELS` does not list, including those of custom guarantees."""
+"""The levels of most types of finding (`ViolationType.levels`), including those of custom guarantees."""
 ALWAYS_WARNING: Final = Levels("warning", "warning")
+"""For what no system guarantees never to happen, but an operator wants to know about."""
+ALWAYS_FAILURE: Final = Levels("failure", "failure")
 HARMLESS_UNLESS_RULED_OUT: Final = Levels("failure", "statistic")
-
-LEVELS: Final[Mapping[str, Levels]] = {
-    # No system guarantees that these never happen, but an operator wants to know about them.
-    "application-refused-write-applied": ALWAYS_WARNING,
-    "application-restarted": ALWAYS_WARNING,
-    "did-not-rejoin": ALWAYS_WARNING,
-    "failover-undone": ALWAYS_WARNING,
-    "probe-kill": ALWAYS_WARNING,
-    "restart-loop": ALWAYS_WARNING,
-    "service-stayed-down": ALWAYS_WARNING,
-    "service-unhealthy": ALWAYS_WARNING,
-    "slow-reconnect": ALWAYS_WARNING,
-    "unprovoked-failover": ALWAYS_WARNING,
-    "writes-rejected": ALWAYS_WARNING,
-    # A lock rules this out, even in a system that tolerates an old primary and so does not enforce `unique-leader`.
-    "two-promotions": Levels("failure", "failure"),
-    # A system without the `evidence` guarantee simply does not report the votes behind its elections.
-    "no-evidence": HARMLESS_UNLESS_RULED_OUT,
-    "no-quorum": HARMLESS_UNLESS_RULED_OUT,
-    # Most systems serve reads from their followers, and never promised that these are up to date.
-    "stale-read": HARMLESS_UNLESS_RULED_OUT,
-    # Many leaders are meant to keep working without their lock service. The harm, if any, is an `overlap`.
-    "worked-after-expiry": HARMLESS_UNLESS_RULED_OUT,
-}
-"""The codes whose levels differ from `VIOLATION`."""
 
 
 class WarningPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -122,26 +94,3 @@ class WarningPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 NO_POLICY: Final = WarningPolicy()
-
-
-def level_of(code: str, is_ruled_out: bool, policy: WarningPolicy = NO_POLICY, causes: Iterable[str] = ()) -> Level:
-    """Returns the level of a proven finding with this code, after the user's `policy` is applied.
-
-    `is_ruled_out` says whether an enforced guarantee forbids the finding.
-    """
-    levels = LEVELS.get(code, VIOLATION)
-    level = levels.if_ruled_out if is_ruled_out else levels.otherwise
-    return policy.level_of_warning(code, causes) if level == "warning" else level
-
-
-def saved_violation_fails(code: str, *, is_enforced: bool, is_promoted: bool) -> bool:
-    """Returns True if a finding that `results.json` lists under `violations` fails its run.
-
-    Releases before 0.6 also listed the harmless findings of guarantees that were not enforced there.
-    """
-    return is_enforced or is_promoted or level_of(code, is_ruled_out=False) == "failure"
-
-
-def can_be_warning(code: str) -> bool:
-    """Returns True if a finding with this code is a warning in some runs, so that a policy may name it."""
-    return "warning" in LEVELS.get(code, VIOLATION)

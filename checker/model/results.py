@@ -23,6 +23,9 @@ Severity = Literal["critical", "high", "medium"]
 DATA_FAULT = "data-fault"
 """The `explained_by` of a finding that a data fault explains, and the code of the resulting reason."""
 
+REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
+"""The codes that only occur in the impact of a data fault. Its other entries use the codes of violations."""
+
 KNOWN_LIMIT = "known-limit"
 """The `explained_by` of an outage that one of the run's known limits covers. The fault comes first in `faults`."""
 

@@ -45,14 +45,20 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import DataFaultRule
-from onethrone.checker.model.results import DATA_FAULT, VIOLATIONS_MAX, Result, ViolationRecord
+from onethrone.checker.model.results import (
+    DATA_FAULT,
+    NOT_REJOINED,
+    REFUSED_DATA,
+    VIOLATIONS_MAX,
+    Result,
+    ViolationRecord,
+)
 from onethrone.checker.model.schema import Granted
-from onethrone.checker.violations.impact import NOT_REJOINED, REFUSED_DATA
 
 
 def rule_of(finding: ViolationRecord) -> DataFaultRule | None:
     """Returns the rule by which a data fault can explain this type of finding, or None if no data fault can."""
-    kind = catalog.violation_types().get(finding.code)
+    kind = catalog.find_type(finding.code)
     return None if kind is None else kind.data_fault_rule
 
 

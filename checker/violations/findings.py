@@ -21,13 +21,14 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.catalog import level_of
 from onethrone.checker.deadlines.comparison import GapComparison, GapPiece
 from onethrone.checker.facts import dns
 from onethrone.checker.facts.fact import Proof
 from onethrone.checker.facts.forgetting.changes import DataChange, as_faults
 from onethrone.checker.facts.table import Table
 from onethrone.checker.interface import ViolationType
-from onethrone.checker.model.levels import Level, level_of
+from onethrone.checker.model.levels import Level
 from onethrone.checker.model.results import (
     DATA_FAULT,
     NOT_TESTED,

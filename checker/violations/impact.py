@@ -23,13 +23,19 @@ from typing import NamedTuple
 from onethrone.checker import catalog
 from onethrone.checker.facts import dns
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.model.results import DNS_FAULT, KNOWN_LIMIT, SETTING, VIOLATIONS_MAX, Result, ViolationRecord
+from onethrone.checker.model.results import (
+    DNS_FAULT,
+    KNOWN_LIMIT,
+    NOT_REJOINED,
+    REFUSED_DATA,
+    SETTING,
+    VIOLATIONS_MAX,
+    Result,
+    ViolationRecord,
+)
 from onethrone.checker.model.wording import Phrases, describe_cluster, name_servers
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import Vocabulary
-
-REFUSED_DATA, NOT_REJOINED = "refused-data", "not-rejoined"
-"""The codes that only occur in the impact of a data fault. Its other entries use the codes of violations."""
 
 _FAULT_SENTENCES = {
     REFUSED_DATA: "{} refused to run with the modified data.",

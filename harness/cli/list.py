@@ -83,7 +83,6 @@ def _guarantees() -> Iterator[Row]:
 def _warnings() -> Iterator[Row]:
     """Yields a row for each type of finding, worst first, with its severity if the system rules it out and if not."""
     from onethrone.checker import catalog
-    from onethrone.checker.model import levels
 
     for code, violation_type in catalog.violation_types().items():
         title = violation_type.title
@@ -91,8 +90,8 @@ def _warnings() -> Iterator[Row]:
             "name": code,
             "description": f"{title[:1].upper()}{title[1:]}.",
             "guarantee": ", ".join(catalog.guarantees_with(code)),
-            "if_ruled_out": levels.level_of(code, is_ruled_out=True),
-            "otherwise": levels.level_of(code, is_ruled_out=False),
+            "if_ruled_out": catalog.level_of(code, is_ruled_out=True),
+            "otherwise": catalog.level_of(code, is_ruled_out=False),
         }
 
 

@@ -19,7 +19,8 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.model.levels import ALL, NO_POLICY, WarningPolicy, can_be_warning, level_of
+from onethrone.checker.catalog import can_be_warning, level_of
+from onethrone.checker.model.levels import ALL, NO_POLICY, WarningPolicy
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import Option, UsageError
 from onethrone.harness.util.formats.toml import Problem, did_you_mean

@@ -73,6 +73,7 @@ from onethrone.harness.report.violations import (
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from onethrone.plugins.applications.report.events import worst_outage
 from onethrone.plugins.applications.report.section import ApplicationLanes, application_views
 from onethrone.plugins.leases.report.lease_view import LeaseView, lease_view
@@ -243,7 +244,7 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         | group_data(timeline, list(run.lanes), lanes, links, outages)
         | {"hosts": list(run.lanes.values()), "ops": run.lines.columns()}
         | {"clients": run.clients.columns(verdict.without_write), "gaps": gap_data(verdict.gaps, on_timeline)}
-        | ({"applications": run.applications.data(verdict, timeline.now)} if verdict.applications else {})
+        | ({"applications": run.applications.data(verdict, timeline.now)} if summaries_of(verdict) else {})
         | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
         "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
     }

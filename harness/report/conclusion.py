@@ -41,6 +41,9 @@ from onethrone.harness.util.terminal.printing import colored, with_rows
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import SCENARIOS, Among
 from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
+from onethrone.plugins.kubernetes.checker.verdict_part import pod_summary_of
+from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 LISTED_MAX = 2
@@ -104,11 +107,11 @@ def conclusion(
         "Accepted": [_with_code(accepted, verdict) for accepted in verdict.accepted_impact],
         **_advice_row(verdict),
         "Downtime": _downtime(verdict),
-        "Requests": [downtime_text.describe_requests(application) for application in verdict.applications],
+        "Requests": [downtime_text.describe_requests(application) for application in summaries_of(verdict)],
         "Outage": _outage(verdict),
         "Worst gap": verdict.worst_gap_text,
         "Settings": _describe_settings(verdict),
-        "Kubernetes": verdict.kubernetes,
+        "Kubernetes": pod_summary_of(verdict),
         "Tested": tested,
         "Stopped": _early_stop(verdict),
         "Not tested": next(_untested(verdict), other_faults),
@@ -135,7 +138,7 @@ def _headline(verdict: Verdict) -> str:
     if verdict.valid == "unknown":
         return f"INCONCLUSIVE: {_lowercase_opening(group_reasons(verdict)[0].title, verdict)}"
     if verdict.outcome == "passed":
-        return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0, verdict.applications)
+        return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0, verdict.plugin_parts)
     word, worst = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED", _main_impact(verdict)[0]
     sentence = name_cluster(worst.brief, worst.code, verdict.cluster_under_test, worst.guarantee)
     return f"{word}: {_lowercase_opening(sentence, verdict)}"
@@ -194,7 +197,7 @@ def with_subject(impact: ImpactSentence, verdict: Verdict) -> ImpactSentence:
 
     It stays unchanged if it is not about the cluster, or if the run has no applications.
     """
-    if not verdict.applications:
+    if not summaries_of(verdict):
         return impact
     return impact._replace(text=name_cluster(impact.text, impact.code, verdict.cluster_under_test, impact.guarantee))
 
@@ -227,7 +230,7 @@ def _further_impact(verdict: Verdict) -> Iterator[str]:
     losses = [impact for impact in verdict.impact[LISTED_MAX:] if impact.code == LOST_WRITE]
     yield from (with_subject(impact, verdict).text for impact in (*verdict.impact[1:LISTED_MAX], *losses))
     yield from _slow_boots(verdict)
-    fenced = [overlap for overlap in verdict.allowed_overlaps if overlap.level == "statistic"]
+    fenced = [overlap for overlap in allowed_overlaps(verdict) if overlap.level == "statistic"]
     for impact in impact_of(fenced, verdict.results, verdict.words):
         yield f"{impact.brief} That is harmless if the protected resource checks the fencing token."
     yield verdict.fault_impact_text
@@ -251,7 +254,7 @@ def _downtime(verdict: Verdict) -> list[str]:
     """Returns a line for each notable outage of each application, with the cluster's share of it."""
     return [
         clause
-        for application in verdict.applications
+        for application in summaries_of(verdict)
         for clause in downtime_text.describe_downtime(application, verdict.cluster_under_test)
     ]
 
@@ -271,7 +274,7 @@ def _outage(verdict: Verdict) -> str:
     longest, leader = verdict.longest, "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
     times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
     # An isolated primary may keep acknowledging writes while a client that looks for the primary reaches none.
-    times_s["without a write through the proxy or Sentinels"] = longest.application_wait_s
+    times_s["without a write through the proxy or Sentinels"] = longest.routed_wait_s
     parts = [f"{format_duration(time_s)} {what}" for what, time_s in times_s.items() if time_s is not None]
     return f"at most {', '.join(parts)}" if parts else ""
 
@@ -296,7 +299,7 @@ def _tested(verdict: Verdict) -> Iterator[str]:
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
     if writes := own_writes(verdict):
-        sender = " by Onethrone's own clients" if verdict.applications else ""
+        sender = " by Onethrone's own clients" if summaries_of(verdict) else ""
         unverified = f", {writes.unverified:,} not verified" if writes.unverified else ""
         kept = f" (none lost{unverified})" if kept_all_writes(verdict) else ""
         yield f"{plural(writes.acknowledged, 'write')}{sender}{kept}"

@@ -22,6 +22,7 @@ from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, mark_of, noun_of, span_of
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 
@@ -51,7 +52,7 @@ def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list
         _duplicates(verdict, proven),
         _two_leaders(verdict, proven),
         _without_leader(verdict, is_outage_on_timeline),
-        None if verdict.applications else _without_write(verdict),  # The downtime's note has the cluster's share.
+        None if summaries_of(verdict) else _without_write(verdict),  # The downtime's note has the cluster's share.
         _routed_outage(verdict),
         _failovers(verdict),
     ]
@@ -63,7 +64,7 @@ def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[Key
 
     If all applications worked without an outage, one figure says so. `findings` give each figure its level.
     """
-    owners = {outage: application.name for application in verdict.applications for outage in application.outages}
+    owners = {outage: application.name for application in summaries_of(verdict) for outage in application.outages}
     for outage in downtime_text.notable_outages(list(owners)):
         name, span = visible(owners[outage]), (outage.since, outage.until)
         label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
@@ -76,8 +77,8 @@ def _downtime(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[Key
         waits = (one for one in findings if one.application == owners[outage] and one.since is not None)
         level = next((one.level for one in waits if span[0] <= one.time <= span[1]), "")
         yield KeyFigure(downtime_text.length(outage), label, note, span=span, level=level)
-    if verdict.applications and not owners and all(application.succeeded for application in verdict.applications):
-        yield KeyFigure(downtime_text.NO_OUTAGE, f"downtime of {_name(verdict.applications)}", link="applications")
+    if summaries_of(verdict) and not owners and all(application.succeeded for application in summaries_of(verdict)):
+        yield KeyFigure(downtime_text.NO_OUTAGE, f"downtime of {_name(summaries_of(verdict))}", link="applications")
 
 
 def _duplicates(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure | None:
@@ -92,7 +93,7 @@ def _duplicates(verdict: Verdict, findings: list[ViolationRecord]) -> KeyFigure 
 
 def _counted(verdict: Verdict) -> list[ApplicationSummary]:
     """Returns the applications whose lost and duplicate writes were counted."""
-    return [application for application in verdict.applications if application.lost is not None]
+    return [application for application in summaries_of(verdict) if application.lost is not None]
 
 
 def _name(applications: Sequence[ApplicationSummary]) -> str:
@@ -111,7 +112,7 @@ def _lost_writes(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[
         figure = KeyFigure(f"{counts.lost:,} of {counts.acknowledged:,}", f"acknowledged {counts.noun}s lost")
         if counts in users:
             figure = figure._replace(label=f"writes to {visible(counts.writer)} lost", link="applications")
-        elif verdict.applications:
+        elif summaries_of(verdict):
             figure = figure._replace(label=f"{counts.noun}s by {counts.writer} were lost")
         losses = (one for one in findings if one.code == ledger.LOST_WRITE and verdict.writes_of(one) is counts)
         if counts.lost and (loss := next(losses, None)):
@@ -188,7 +189,7 @@ def _describe_part(verdict: Verdict, outage: tuple[int, int], length: str, guara
 
 def _routed_outage(verdict: Verdict) -> KeyFigure | None:
     """Returns the longest time in which writes through the proxy or the Sentinels failed, or None if none were sent."""
-    if (wait_s := verdict.longest.application_wait_s) is None:
+    if (wait_s := verdict.longest.routed_wait_s) is None:
         return None
     return KeyFigure(format_duration(wait_s), "longest write outage through the proxy or Sentinels", link="clients")
 

@@ -273,7 +273,7 @@ def _condition(finding: ViolationRecord, words: Vocabulary) -> str:
     labels = {"lost-write": "writes that were later lost", "two-primaries": "two primaries"}
     if finding.code in labels:
         return labels[finding.code]
-    guarantee, kind = catalog.guarantees().get(finding.guarantee), catalog.violation_types().get(finding.code)
+    guarantee, kind = catalog.find(finding.guarantee), catalog.find_type(finding.code)
     # A guarantee's condition describes its main type of violation, and would be wrong for its other findings.
     if guarantee and guarantee.condition and kind in (None, guarantee.violation_types[0]):
         return words.fill(guarantee.condition)

@@ -5,18 +5,24 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
+from onethrone.checker.catalog import CORE_RANKS, level_of, saved_violation_fails
+from onethrone.checker.checks import CHECKS
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.model.levels import WarningPolicy, level_of, saved_violation_fails
+from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict, check
+from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness.results import run_op, version
 from onethrone.harness.util.filesystem import files
 
 PROGRAM = "onethrone"
 """The key for Onethrone's version. All other keys come from `checker.verdict.Verdict.to_dict`."""
+_DERIVED_KEYS = (PROGRAM, "outcome", "warnings", "settings", "longest", "impact", "reasons")
+"""The keys that belong neither to a field of the verdict nor to a plug-in."""
 
 
 def text(verdict: Verdict, **more: object) -> str:
@@ -31,11 +37,29 @@ def read(file: Path) -> Verdict | None:
         fields = json.loads(files.read_saved(file, "results.json"))
         results = [result | {"name": name} for name, result in fields["results"].items()]
         verdict = msgspec.convert(fields | {"results": results}, Verdict)
+        verdict.plugins, verdict.parts = _plugins_in(fields)
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None
     for result in verdict.results:
         _demote_unenforced(result)
     return verdict
+
+
+def _plugins_in(fields: dict[str, Any]) -> tuple[tuple[str, ...], Parts]:
+    """Returns the installed plug-ins that have a result or a part in a saved verdict, and their parts."""
+    keys = fields.keys() - {*Verdict.__struct_encode_fields__, *_DERIVED_KEYS}
+    names = fields["results"].keys() - CORE_RANKS.keys()
+    if not (keys or names):  # spares a plain verdict the import of every plug-in's checks
+        return (), NO_PARTS
+    plugins, parts = [], []
+    for plugin, load in CHECKS.installed():
+        checks = load()
+        if checks.part_type and keys.intersection(checks.part_type.__struct_encode_fields__):
+            parts.append(msgspec.convert(fields, checks.part_type))
+            plugins.append(plugin)
+        elif any(guarantee.name in names for guarantee in checks.guarantees):
+            plugins.append(plugin)
+    return tuple(plugins), Parts(*parts)
 
 
 def _demote_unenforced(result: Result) -> None:

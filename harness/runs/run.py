@@ -212,8 +212,7 @@ class RunOutcome:
             "low_thresholds": self.verdict.low_thresholds,
             "longest": msgspec.to_builtins(self.verdict.longest),
         }
-        if self.verdict.applications:
-            document["applications"] = msgspec.to_builtins(self.verdict.applications)
+        document |= self.verdict.brief_parts()
         document["scenarios"] = msgspec.to_builtins(self.verdict.scenarios)
         document["untestable"] = msgspec.to_builtins(self.verdict.untestable)
         return document

@@ -8,6 +8,7 @@ from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
+    from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
 
 
@@ -42,9 +43,16 @@ def _history() -> tuple[HistoryExtension, ...]:
     return EXTENSIONS
 
 
+def _checks() -> Checks:
+    from onethrone.plugins.applications.checker.checks import ApplicationChecks
+
+    return ApplicationChecks()
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
     plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
     history=(_history,),
+    checks=(_checks,),
 )

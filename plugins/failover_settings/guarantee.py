@@ -23,6 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from onethrone.checker.checks import Checks
 from onethrone.checker.deadlines.comparison import compare
 from onethrone.checker.deadlines.replica_gaps import RewindGap
 from onethrone.checker.facts import clients, cpu, replicas, writes
@@ -32,6 +33,7 @@ from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, sweep, u
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.model.results import Reason, Result, SettingResult, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.schema import RunOp
@@ -605,6 +607,8 @@ GUARANTEE = Guarantee(
     statement="Each failover setting that is on does what its documentation promises.",
     category="safety",
     check=check,
+    rank=105,
+    election=AMONG_SERVERS,
     violation_types=(UNREPLICATED_WRITE, STALE_PROMOTION, INELIGIBLE_PROMOTED, FAILSAFE_DEMOTION, NOT_REWOUND),
     needs=("replication",),
     applies_to=has_settings,
@@ -613,3 +617,9 @@ GUARANTEE = Guarantee(
     stat_labels={"settings": "settings that are on"},
     held=_held,
 )
+
+
+class SettingChecks(Checks):
+    """Adds the guarantee `settings`."""
+
+    guarantees = (GUARANTEE,)

@@ -11,6 +11,7 @@ from onethrone.declarations.systems import SystemLoader, Unlisted
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
+    from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.systems.interface import System
@@ -71,6 +72,12 @@ def _history() -> tuple[HistoryExtension, ...]:
     return EXTENSIONS
 
 
+def _checks() -> Checks:
+    from onethrone.plugins.kubernetes.checker.checks import PodChecks
+
+    return PodChecks()
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -79,4 +86,5 @@ PLUGIN = Plugin(
     platforms=(PlatformLoaders(_traits, object),),
     plan_keys=(PlanKey("kubernetes", _plan_part, in_campaign="campaign", trust=_TRUST),),
     history=(_history,),
+    checks=(_checks,),
 )

@@ -9,6 +9,7 @@ from onethrone.declarations.systems import SystemLoader
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
+    from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.systems.interface import System
 
@@ -23,6 +24,12 @@ def _history() -> tuple[HistoryExtension, ...]:
     from onethrone.plugins.leases.checker.history import EXTENSIONS
 
     return EXTENSIONS
+
+
+def _checks() -> Checks:
+    from onethrone.plugins.leases.checker.checks import LeaseChecks
+
+    return LeaseChecks()
 
 
 PLUGIN = Plugin(
@@ -41,4 +48,5 @@ PLUGIN = Plugin(
         ),
     ),
     history=(_history,),
+    checks=(_checks,),
 )

@@ -26,8 +26,8 @@ from typing import Any
 import msgspec
 
 from onethrone import _old_files
+from onethrone.checker.catalog import saved_violation_fails
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
-from onethrone.checker.model.levels import saved_violation_fails
 from onethrone.extension import offers_to
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
 from onethrone.harness.runs.series.listing import SeriesListing

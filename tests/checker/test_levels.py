@@ -8,13 +8,12 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker import catalog
-from onethrone.checker.model import levels
 from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.model.results import VIOLATIONS_MAX, ViolationRecord
 from onethrone.checker.verdict import check
 from onethrone.checker.violations.impact import to_list
 from onethrone.harness.report.conclusion import conclusion
+from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.checker.lease_builder import LeaseHistoryBuilder
@@ -45,11 +44,7 @@ def test_a_leader_that_wakes_up_with_its_old_token_is_fenced_on_a_volatile_lock_
     builder.pause("n2", 10.1, 40)
     builder.works("n2", 40, 42, resumed_with)
     builder.works("n3", 20, 90, 3)
-    assert [overlap.level for overlap in builder.finish(90).check(tmp_path).allowed_overlaps] == [level]
-
-
-def test_the_table_lists_only_real_codes() -> None:
-    assert levels.LEVELS.keys() <= catalog.violation_types().keys()
+    assert [overlap.level for overlap in allowed_overlaps(builder.finish(90).check(tmp_path))] == [level]
 
 
 @pytest.mark.parametrize(
@@ -122,7 +117,7 @@ def test_an_overlap_after_a_pause_is_a_warning_unless_it_is_fenced(
     tokens: tuple[int | None, int | None], level: str, tmp_path: Path
 ) -> None:
     verdict = paused_leader(*tokens).check(tmp_path)
-    assert (verdict.valid, [overlap.level for overlap in verdict.allowed_overlaps]) == (True, [level])
+    assert (verdict.valid, [overlap.level for overlap in allowed_overlaps(verdict)]) == (True, [level])
     assert "n2 and n3 were both leader for 4.8" in verdict.summary
     assert "fencing token" in verdict.summary
 

@@ -22,6 +22,7 @@ from onethrone.checker.guarantees import epochs
 from onethrone.checker.model.results import Result, ViolationRecord
 from onethrone.checker.text.vocabulary import ZAB
 from onethrone.checker.violations.impact import impact_of
+from onethrone.extension import PluginError
 
 ROOT = Path(__file__).parents[2]
 STATEMENT = "No leader is elected after the second epoch."
@@ -39,8 +40,8 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
             (package / path.name).symlink_to(path)
     recipe = (ROOT / "CONTRIBUTING.md").read_text().partition("## Add a guarantee")[2]
     (package / "checker/guarantees/few_epochs.py").write_text(textwrap.dedent(re.split("```(?:python)?", recipe)[1]))
-    line, listing = re.findall(r'Add `(".*",)` to', recipe)[0], package / "checker/catalog.py"
-    listing.write_text(listing.read_text().replace('"guarantees.evidence",', f'"guarantees.evidence", {line}'))
+    line, listing = re.findall(r'Add `(".*": \d+,)` to', recipe)[0], package / "checker/catalog.py"
+    listing.write_text(listing.read_text().replace("CORE_RANKS = {", "CORE_RANKS = {" + line))
     shutil.unpack_archive(ROOT / "tests/journeys/recorded/own-server.tar.xz", folder / "recorded")
     next((folder / "recorded").iterdir()).rename(folder / "old")
     return folder
@@ -108,10 +109,10 @@ def module(monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
     """An empty module that the catalog lists."""
     listed = ModuleType("onethrone.checker.guarantees.new")
     monkeypatch.setitem(sys.modules, listed.__name__, listed)
-    monkeypatch.setattr(catalog, "MODULES", (*catalog.MODULES, "guarantees.new"))
-    catalog.guarantees.cache_clear()
+    monkeypatch.setitem(catalog.CORE_RANKS, "new", 1)
+    catalog._catalog.cache_clear()
     yield listed
-    catalog.guarantees.cache_clear()
+    catalog._catalog.cache_clear()
 
 
 FORGOTTEN = dataclasses.replace(epochs.EPOCH_DECREASED, code="forgotten")
@@ -130,10 +131,10 @@ FORGOTTEN = dataclasses.replace(epochs.EPOCH_DECREASED, code="forgotten")
 )
 def test_the_catalog_refuses_an_incomplete_module(module: ModuleType, names: dict[str, Any], message: str) -> None:
     vars(module).update(names)
-    with pytest.raises(ValueError, match=message):
-        catalog.guarantees()
+    with pytest.raises((ValueError, PluginError), match=message):
+        catalog.guarantees(())
 
 
 def test_every_module_that_declares_a_guarantee_is_in_the_catalog() -> None:
     files = [file for file in (ROOT / "checker").glob("*/*.py") if "\nGUARANTEE = " in file.read_text()]
-    assert {f"{file.parent.name}.{file.stem}" for file in files} == set(catalog.MODULES)
+    assert {file.stem.replace("_", "-") for file in files} == catalog.CORE_RANKS.keys()

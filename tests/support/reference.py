@@ -17,7 +17,6 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.deadlines import interface as deadlines
-from onethrone.checker.model import levels
 from onethrone.checker.text.vocabulary import ZAB
 from onethrone.harness import Option
 from onethrone.harness.cli import commands
@@ -84,8 +83,8 @@ def tables() -> dict[str, list[Row]]:
                 f"`{code}`",
                 kind.title,
                 ", ".join(f"`{name}`" for name in catalog.guarantees_with(code)),
-                levels.level_of(code, is_ruled_out=True),
-                levels.level_of(code, is_ruled_out=False),
+                catalog.level_of(code, is_ruled_out=True),
+                catalog.level_of(code, is_ruled_out=False),
             )
             for code, kind in catalog.violation_types().items()
         ],
@@ -138,10 +137,11 @@ def _first_lines(functions: Mapping[str, object]) -> list[Row]:
 
 
 def _guarantees() -> Iterator[Row]:
-    for module, guarantee in zip(catalog.MODULES, catalog.guarantees().values(), strict=True):
+    for name, guarantee in catalog.guarantees().items():
+        module = catalog.guarantees(()).get(name, guarantee).check.__module__.removeprefix("onethrone.")
         by_severity = itertools.groupby(guarantee.violation_types, lambda kind: kind.severity)
         codes = [f"{', '.join(f'`{kind.code}`' for kind in kinds)} ({severity})" for severity, kinds in by_severity]
-        link = f"[`{guarantee.name}`](../checker/{module.replace('.', '/')}.py)"
+        link = f"[`{guarantee.name}`](../{module.replace('.', '/')}.py)"
         yield link, ZAB.fill(guarantee.statement) + (" Opt-in." if guarantee.opt_in else ""), "; ".join(codes)
 
 

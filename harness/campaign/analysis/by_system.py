@@ -550,7 +550,7 @@ def _worst_code(failure: Failure) -> str:
     return failure.codes[0] if failure.codes else failure.signature.code
 
 
-def badness(failure: Failure) -> tuple[int, int]:
+def badness(failure: Failure) -> tuple[int, ...]:
     """Returns a sort key that puts the failure with the worst impact first."""
     code = _worst_code(failure)
     return catalog.impact_rank(failure.guarantee_of(code) or failure.signature.guarantee, code)

@@ -54,6 +54,7 @@ from onethrone.harness.runs.series import pool
 from onethrone.harness.runs.series.child import exit_reason
 from onethrone.harness.runs.series.process import Ending, ending_of
 from onethrone.harness.util.process import exit_codes, signals
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from onethrone.plugins.leases.checker.store_failovers import NO_STORE_FAILOVER
 
 COMPACT_FILES = (
@@ -167,7 +168,7 @@ def _keep_findings(verdict: Verdict, job: Job, outcome: JobOutcome, *, is_comple
     outcome.note_findings(verdict)
     if not job.bug:
         outcome.longest = verdict.longest
-        outcome.applications = {one.name: ApplicationTotals.of(one) for one in verdict.applications}
+        outcome.applications = {one.name: ApplicationTotals.of(one) for one in summaries_of(verdict)}
     if has_no_verdict and not is_complete:
         uncertain = {code for code, kind in catalog.violation_types().items() if kind.needs_whole_run}
         outcome.warnings = {code: count for code, count in outcome.warnings.items() if code not in uncertain}

@@ -82,7 +82,7 @@ class LiveChecker:
             self._checked_ops, self._due = len(record), time.monotonic() + len(record) // OPS_PER_S
             record.known_until = record.last.time - ORDER_NS
             with self._catching_invalid_ops():
-                guarantees = catalog.guarantees_of(record.run.election).values()
+                guarantees = catalog.guarantees_of(record.run.election, record.run.plugins).values()
                 results, _ = check_guarantees(tabulate(record, record.run), guarantees)
                 self._found = sorted(worst_first(results.values()), key=lambda violation: violation.time)
                 self._warnings = by_badness(warning for result in results.values() for warning in result.warnings)

@@ -34,6 +34,8 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.wording import Phrases
 from onethrone.checker.text.plural import join_with_and, plural
@@ -445,6 +447,7 @@ LONG_DOWNTIME = ViolationType(
 )
 SLOW_RECONNECT = ViolationType(
     code="slow-reconnect",
+    levels=ALWAYS_WARNING,
     severity="medium",
     title="the application was slow to find the new primary",
     impact=_outage_impact,
@@ -454,6 +457,7 @@ SLOW_RECONNECT = ViolationType(
 )
 RESTARTED = ViolationType(
     code="application-restarted",
+    levels=ALWAYS_WARNING,
     requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
     severity="medium",
     title="the application crashed and was restarted",
@@ -468,6 +472,8 @@ GUARANTEE = Guarantee(
     statement="Your application works again within a minute of the failover deadline, once the cluster accepts writes.",
     category="liveness",
     check=check,
+    rank=145,
+    election=AMONG_SERVERS,
     violation_types=(DID_NOT_RECONNECT, SLOW_RECONNECT, LONG_DOWNTIME, EXITED, RESTARTED),
     applies_to_history=lambda table: bool(table.run.applications or rules.automatic_client(table)),
     presumed=True,

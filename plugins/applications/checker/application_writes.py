@@ -30,7 +30,9 @@ from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.model import ledger
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.ledger import Account
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import Reason, Result, ViolationRecord
 from onethrone.checker.model.wording import Phrases
 from onethrone.checker.text.plural import plural
@@ -250,6 +252,7 @@ DUPLICATE_WRITE = ViolationType(
 )
 REFUSED_WRITE_APPLIED = ViolationType(
     code="application-refused-write-applied",
+    levels=ALWAYS_WARNING,
     severity="high",
     title="the application stored a write that it had refused",
     impact=lambda of: f"{of.worst.application} stored {plural(_count(of), 'write')} that it had reported as failed",
@@ -262,6 +265,8 @@ GUARANTEE = Guarantee(
     statement="Every write that your application acknowledged is stored exactly once at the end of the run.",
     category="safety",
     check=check,
+    rank=65,
+    election=AMONG_SERVERS,
     violation_types=(LOST_WRITE, DUPLICATE_WRITE, REFUSED_WRITE_APPLIED),
     applies_to=lambda run: any(entry.lists for entry in run.applications.values()),
     presumed=True,

@@ -17,6 +17,7 @@ from onethrone.harness.report.events.window import SLACK_NS, outage_record
 from onethrone.harness.report.formatting import in_quotes
 from onethrone.harness.report.server_logs.logs import SCANNED_LINES_MAX
 from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 
 LATE_LOG_NS = 60_000_000_000
 """How much later an application may still log something about a write, for example after a timeout."""
@@ -56,7 +57,7 @@ def _outage(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEven
 
 def worst_outage(verdict: Verdict) -> ViolationRecord | None:
     """Returns the worst failover of any application, or else its longest outage. None if there was no outage."""
-    owners = {outage: application.name for application in verdict.applications for outage in application.outages}
+    owners = {outage: application.name for application in summaries_of(verdict) for outage in application.outages}
     if not owners:
         return None
     worst = downtime_text.notable_outages(list(owners))[0]

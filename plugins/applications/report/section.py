@@ -22,6 +22,7 @@ from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
 from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 
 BINS_MAX = 6_000
 """Maximum number of bins of one application."""
@@ -71,7 +72,7 @@ class ApplicationView(NamedTuple):
 def application_views(verdict: Verdict, timeline: Timeline) -> list[ApplicationView]:
     """Returns the text and the table of outages for each of the run's applications."""
     views = []
-    for application in verdict.applications:
+    for application in summaries_of(verdict):
         longest = sorted(application.outages, key=_importance, reverse=True)[:OUTAGES_MAX]
         view = ApplicationView(
             visible(application.name),
@@ -214,7 +215,7 @@ class ApplicationLanes:
                 "outages": [_outage_data(outage, application, verdict) for outage in application.outages],
                 **self._lane(application.name).columns(),
             }
-            for application in verdict.applications
+            for application in summaries_of(verdict)
         ]
 
 

@@ -13,6 +13,7 @@ from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Requirement, ViolationType
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import Reason, format_duration, seconds
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations.findings import Findings
@@ -22,6 +23,7 @@ from onethrone.plugins.kubernetes.checker.kubelet_op import TEMPORARY_VOLUMES, K
 
 PROBE_KILL = ViolationType(
     code="probe-kill",
+    levels=ALWAYS_WARNING,
     requires=Requirement(lambda table, _: table.run.kubernetes, "the run was not on Kubernetes"),
     severity="medium",
     title="a probe killed a running server",

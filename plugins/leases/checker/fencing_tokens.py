@@ -182,6 +182,7 @@ GUARANTEE = Guarantee(
     statement="Each new leader gets a unique fencing token that is higher than all earlier tokens.",
     category="safety",
     check=check,
+    rank=210,
     election=THROUGH_LEASE,
     violation_types=(TOKEN_REUSED, TOKEN_DECREASED),
     stat_labels={"tokens": "fencing tokens", "fenced_work_reports": "late ACT lines that fencing would reject"},

@@ -20,6 +20,7 @@ from operator import attrgetter
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.model.levels import HARMLESS_UNLESS_RULED_OUT
 from onethrone.checker.model.results import Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.wording import GuaranteeSummary, name_servers
 from onethrone.checker.violations.findings import Findings
@@ -99,6 +100,8 @@ def _remark(summary: GuaranteeSummary) -> str:
 
 WORKED_AFTER_EXPIRY = ViolationType(
     code="worked-after-expiry",
+    # Many leaders are meant to keep working without their lock service. The harm, if any, is an `overlap`.
+    levels=HARMLESS_UNLESS_RULED_OUT,
     severity="high",
     title="a candidate kept working after its lease had expired",
     impact=lambda of: _worked_late(of.worst),
@@ -112,6 +115,8 @@ GUARANTEE = Guarantee(
     statement="A leader that is isolated from the lock service stops working before its lease expires.",
     category="safety",
     check=check,
+    rank=220,
+    always_measured=True,
     election=THROUGH_LEASE,
     violation_types=(WORKED_AFTER_EXPIRY,),
     opt_in=True,

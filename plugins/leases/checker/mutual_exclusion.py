@@ -445,6 +445,7 @@ GUARANTEE = Guarantee(
     statement="No two candidates work as leader at the same time.",
     category="safety",
     check=check,
+    rank=200,
     election=THROUGH_LEASE,
     violation_types=(OVERLAP,),
     stat_labels={

@@ -10,6 +10,7 @@ import pytest
 
 from onethrone.checker.guarantees import custom
 from onethrone.checker.verdict import Verdict, check
+from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from tests.checker.forgetful import (
     Forgetful,
     elected_by_a_wiped_server,
@@ -505,5 +506,5 @@ def test_a_wiped_store_explains_an_overlap_only_if_it_may_have_lost_the_lease(
         builder.follow(wiped, "n1", 1, at=17)
     builder.works(new, 20, 90)
     verdict = check(builder.finish(90).write(tmp_path / "history.jsonl"))
-    assert [limit.explained_by for limit in verdict.allowed_overlaps] == allowances
+    assert [limit.explained_by for limit in allowed_overlaps(verdict)] == allowances
     assert bool(verdict.violations) is not bool(allowances)

@@ -186,7 +186,7 @@ def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) 
         builder.add(value, outcome, "create", value, at=value - 94.5, via="proxy")
     verdict = builder.finish().check(tmp_path)
     longest = verdict.longest
-    assert (longest.application_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
+    assert (longest.routed_wait_s, (longest.without_write_s or 0) < 2) == (2.5, True)
     passed = msgspec.structs.replace(verdict, valid=True)  # an inconclusive run has no Outage row
     assert "2.5 s without a write through the proxy or Sentinels" in conclusion(tmp_path, passed)
 

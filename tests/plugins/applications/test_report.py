@@ -19,6 +19,7 @@ from onethrone.harness.results import log_index
 from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
 from onethrone.plugins.applications.checker.downtime_text import describe_downtime
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from onethrone.plugins.applications.report.section import BINS_MAX, ApplicationLanes
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 from tests.harness.report.pages import drawn_labels, expand
@@ -79,7 +80,7 @@ def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_pa
     assert [figure.value for figure in view["figures"][:3]] == ["10.0 s", "0 of 250", "0"]
     assert view["opening"].why.startswith("api was down for 10.0 s")
     assert READ_ONLY in view["opening"].why
-    totals = ApplicationTotals.of(verdict.applications[0])
+    totals = ApplicationTotals.of(summaries_of(verdict)[0])
     assert (totals + totals).describe("api") == (
         "api was down for 10.0 s in the worst failover; 0 acknowledged writes lost, 0 duplicated in 2 runs"
     )

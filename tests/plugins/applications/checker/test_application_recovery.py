@@ -15,6 +15,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.explanation import explanation_of
 from onethrone.plugins.applications.checker.downtime_text import describe_downtime
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS, NOT_SENT
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from tests.checker.history_builder import delay_ok, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
@@ -135,7 +136,7 @@ def test_it_is_enforced_without_a_failover_deadline_or_built_in_clients(tmp_path
     verdict = checked(builder, down_until(NEVER), tmp_path)
     assert summary(verdict) == STUCK
     assert "application_responsible" not in verdict.violations[0].numbers
-    assert verdict.applications[0].outages[0].cluster_recovered_at == PROMOTED_S * 10**9
+    assert summaries_of(verdict)[0].outages[0].cluster_recovered_at == PROMOTED_S * 10**9
 
 
 @pytest.mark.parametrize(("end_s", "expected"), [(180, ("unknown", ["slow-reconnect"])), (230, STUCK)])
@@ -173,7 +174,7 @@ def test_a_pool_with_broken_connections_has_not_recovered_but_usual_errors_are_f
 ) -> None:
     verdict = checked(failover(healed_s=40), failing(share, before), tmp_path)
     assert summary(verdict) == expected
-    outage = verdict.applications[0].outages[-1]
+    outage = summaries_of(verdict)[0].outages[-1]
     if expected == STUCK:
         assert "% of its requests" in verdict.headline
         assert outage.failed_share == pytest.approx(share, abs=0.07)
@@ -196,7 +197,7 @@ def test_late_answers_neither_end_nor_prolong_an_outage(tmp_path: Path) -> None:
     def behavior(time: float) -> Answer:
         return (None, 8.0) if time == FAULT_S + 1 else down_until(50, "timed out", took_s=10)(time)
 
-    (outage,) = checked(failover(healed_s=40), behavior, tmp_path).applications[0].outages
+    (outage,) = summaries_of(checked(failover(healed_s=40), behavior, tmp_path))[0].outages
     times_s = [round(time / 1e9) for time in (outage.since, outage.cluster_recovered_at, outage.until)]
     assert (times_s, outage.is_failover, outage.faults) == ([FAULT_S, PROMOTED_S, 50], True, ("f1",))
 
@@ -210,7 +211,7 @@ def test_an_application_that_is_only_slow_has_recovered(is_program: bool, tmp_pa
 
 def test_requests_that_were_not_sent_prove_nothing(tmp_path: Path) -> None:
     verdict = checked(failover(healed_s=40), down_until(NEVER, f"{NOT_SENT}no route"), tmp_path)
-    assert (summary(verdict), verdict.applications[0].outages) == (INCONCLUSIVE, [])
+    assert (summary(verdict), summaries_of(verdict)[0].outages) == (INCONCLUSIVE, [])
 
 
 @pytest.mark.parametrize(("starved", "outcome"), [("n2 d1 d2", "failed"), ("api", "inconclusive")])
@@ -372,7 +373,7 @@ def test_the_time_in_which_a_fault_blocks_the_route_makes_no_outage_notable(
     def answer(time: float) -> Answer:
         return ("refused", 0.01) if FAULT_S <= time < PROMOTED_S or 50 <= time < back_s else OK
 
-    (application,) = checked(builder, answer, tmp_path).applications
+    (application,) = summaries_of(checked(builder, answer, tmp_path))
     _, *others = describe_downtime(application, "patroni")
     assert [clause.endswith("disrupted the route to it for 40.0 s") for clause in others] == [True] * is_notable
 

@@ -15,6 +15,7 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.runs.series import goals
 from onethrone.harness.runs.series.record import outcome_of
 from onethrone.harness.workloads.operations import ranges
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
@@ -66,7 +67,7 @@ def test_a_write_with_an_unknown_outcome_may_be_listed_or_not(unknown_listed: ra
     verdict = failover([*ACKNOWLEDGED, *unknown_listed]).check(tmp_path)
     assert result_of(verdict).valid is True
     assert not levels(verdict)
-    assert [(one.lost, one.duplicated) for one in verdict.applications] == [(0, 0)]
+    assert [(one.lost, one.duplicated) for one in summaries_of(verdict)] == [(0, 0)]
 
 
 @pytest.mark.parametrize(
@@ -182,7 +183,7 @@ def test_without_a_final_list_the_run_is_inconclusive(tmp_path: Path) -> None:
     verdict = failover(None).check(tmp_path)
     assert verdict.valid == "unknown"
     assert "HTTP 503" in result_of(verdict).reasons[0]
-    assert verdict.applications[0].lost is None
+    assert summaries_of(verdict)[0].lost is None
 
 
 @pytest.mark.parametrize(("applied", "expected"), [([], {}), ([21], {"application-refused-write-applied": "warning"})])

@@ -14,6 +14,7 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
+from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from tests.checker.history_builder import good, partition
 from tests.checker.lease_builder import LeaseHistoryBuilder, handover
@@ -31,7 +32,7 @@ def verdict_of(tmp_path: Path) -> VerdictOf:
             return " ".join(sorted({violation.code for violation in verdict.violations}))
         if verdict.valid == "unknown":
             return f"inconclusive: {' '.join(sorted({reason.code for reason in verdict.inconclusive}))}"
-        return " ".join(["passed", *sorted({str(limit.explained_by) for limit in verdict.allowed_overlaps})])
+        return " ".join(["passed", *sorted({str(limit.explained_by) for limit in allowed_overlaps(verdict)})])
 
     return outcome
 

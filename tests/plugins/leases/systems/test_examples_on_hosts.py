@@ -12,6 +12,7 @@ import pytest
 
 from onethrone.checker.verdict import Verdict, check
 from onethrone.nemesis import schedule as schedules
+from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from tests.support.lab_runs import faults, latest_run, onethrone
 from tests.support.paths import ROOT
 
@@ -113,7 +114,7 @@ def test_a_candidate_loses_its_lease_to_a_slow_api_server_and_the_report_says_so
 def test_an_unchanged_program_shows_only_limits(example: str, explained_by: str | None, tmp_path: Path) -> None:
     verdict = run_and_check(tmp_path, example, "--seed", 1)
     assert_not_blamed(verdict, 1)
-    assert explained_by is None or explained_by in {limit.explained_by for limit in verdict.allowed_overlaps}
+    assert explained_by is None or explained_by in {limit.explained_by for limit in allowed_overlaps(verdict)}
 
 
 @pytest.mark.parametrize(

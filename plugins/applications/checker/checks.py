@@ -1,0 +1,22 @@
+"""What the user's applications add to the verdict."""
+
+from __future__ import annotations
+
+from onethrone.checker.checks import Checks
+from onethrone.checker.facts.table import Table
+from onethrone.plugins.applications.checker import application_recovery, application_writes, downtime
+from onethrone.plugins.applications.checker.scenario_evidence import EVIDENCE_CHECKS
+from onethrone.plugins.applications.checker.verdict_part import ApplicationVerdict
+
+
+class ApplicationChecks(Checks):
+    """Checks that each application keeps its writes, and recovers after a failover."""
+
+    guarantees = (application_writes.GUARANTEE, application_recovery.GUARANTEE)
+    part_type = ApplicationVerdict
+    scenario_evidence = EVIDENCE_CHECKS
+
+    def part(self, table: Table) -> ApplicationVerdict | None:
+        """Measures the downtime of each application."""
+        summaries = downtime.summaries(table)
+        return ApplicationVerdict(summaries) if summaries else None
