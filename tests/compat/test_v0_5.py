@@ -310,7 +310,7 @@ def test_search_recognizes_the_schedules_that_it_has_tried(old: Path) -> None:
 
 def test_case_in_a_generated_test_loads(old: Path) -> None:
     module = runpy.run_path(str(old / "shrunk/test_half_quorum.py"))
-    assert "evidence" in module["CASE"].run().violated
+    assert "evidence" in module["CASE"].run(bug="half-quorum").violated
 
 
 def test_schedule_in_a_generated_test_loads(old: Path) -> None:
