@@ -31,7 +31,10 @@ if TYPE_CHECKING:
     from onethrone.declarations.platforms import PlatformLoaders
     from onethrone.declarations.scenarios import ScenarioNames
     from onethrone.declarations.systems import InstalledFile, SystemLoader
+    from onethrone.harness.hosts.provision.interface import Provisioner
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.runs.activity import Activity
+    from onethrone.harness.runs.platform import Platform
     from onethrone.harness.systems.interface import System
     from onethrone.harness.systems.packages.source import ProgramSource
     from onethrone.nemesis.fault_types.interface import FaultType
@@ -73,8 +76,14 @@ class Plugin(Declaration):
 
     # ---- Runs
 
-    platforms: tuple[PlatformLoaders[TraitsReader, object], ...] = ()
+    platforms: tuple[PlatformLoaders[TraitsReader, type[Platform]], ...] = ()
     """Other ways to get hosts and running servers than to start the servers ourselves, over SSH."""
+
+    hosts: tuple[Named[Provisioner], ...] = ()
+    """Types of hosts, which `--hosts NAME:5` creates."""
+
+    activities: tuple[Loader[type[Activity]], ...] = ()
+    """Work that runs alongside the faults. It can run commands on the hosts, and record its own ops."""
 
     # ---- Faults
 

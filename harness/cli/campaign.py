@@ -335,7 +335,7 @@ def _start(options: _Options) -> int:
 
 def _check_ensembles(plan: plans.CampaignPlan, options: _Options) -> None:
     """Raises UsageError if the types of the plan's hosts do not suit its targets or --ssh-config. Contacts no host."""
-    from onethrone.harness.runs.cluster import spec_with_services  # loads paramiko, which is slow
+    from onethrone.harness.runs.platform import check_possible  # loads paramiko, which is slow
 
     ensembles = plan.hosts.ensembles
     if "ssh_config" in options.run_options and all(plans.spec_of(plan, each).provisioned for each in ensembles):
@@ -347,7 +347,7 @@ def _check_ensembles(plan: plans.CampaignPlan, options: _Options) -> None:
     for ensemble, target in product(dict.fromkeys(ensembles), plan.targets):
         if sizes := plans.sizes_on(plan, target, ensemble):
             hosts, fault_set = plans.hosts_of(plan, ensemble, min(sizes)), plans.fault_sets_of(plan, target)[0]
-            spec_with_services(plans.run_plan(plan, hosts, target, fault_set, 0, plan.name))
+            check_possible(plans.run_plan(plan, hosts, target, fault_set, 0, plan.name))
 
 
 @contextlib.contextmanager

@@ -91,15 +91,16 @@ def check(
     from onethrone.harness.plan import schema as plans
     from onethrone.harness.plan.file import load
     from onethrone.harness.plan.hosts import host_spec, with_host_spec
+    from onethrone.harness.plan.platform import platform_traits
     from onethrone.harness.runs.cluster import check_together
     from onethrone.harness.runs.options import trust_of
     from onethrone.harness.util.formats import toml
 
     options = cast(Options, {"trust": trusted, "hosts": hosts_option, "ssh_config": ssh_config})
     plan = load(plan_path, trust_of(options)) if plan_path else plans.Plan()
-    if plan.kubernetes.enabled:
-        remedy = f"To check its cluster, use `onethrone run --plan {plan_path} --allow-context NAME --dry-run`."
-        raise UsageError(f"{plan_path}: a Kubernetes plan has no hosts outside a run", remedy=remedy)
+    if (platform := platform_traits(plan)).provides_hosts:
+        remedy = f"To check its cluster, use `onethrone run --plan {plan_path} {platform.check_options}`."
+        raise UsageError(f"{plan_path}: a {platform.title} plan has no hosts outside a run", remedy=remedy)
     if plan_path and not hosts_option:
         spec = host_spec(plan.hosts)
         spec = replace(spec, ssh_config=ssh_config or spec.ssh_config)

@@ -185,7 +185,7 @@ class Injector:
         self._process: RemoteProcess | None = None
         self._reader: threading.Thread | None = None
         self._last_message_ns = 0
-        self._attach_s = min(15.0, max(2.0, heal_after_s / 2))
+        self._open_session_s = min(15.0, max(2.0, heal_after_s / 2))
         """Maximum seconds for a new channel. It grows with the time that the first one took."""
         self._closing = threading.Event()
 
@@ -195,8 +195,8 @@ class Injector:
         """Uploads the injector, starts its daemon, connects to it, and measures the host's clock. Raises HostError."""
         self._serve(archive, deadline_s)
         began = time.monotonic()
-        self._attach(deadline_s * self.slowness)
-        self._attach_s = max(self._attach_s, 3 * (time.monotonic() - began))
+        self._open_session(deadline_s * self.slowness)
+        self._open_session_s = max(self._open_session_s, 3 * (time.monotonic() - began))
         self._reader = threading.Thread(target=self._read, name=f"injector-{self.host}", daemon=True)
         self._reader.start()
         for _ in range(3):
@@ -385,7 +385,7 @@ class Injector:
             LOG.info("%s: a request is waiting for the SSH channel to reconnect: %s", self.host, error)
             process.close()
 
-    def _attach(self, deadline_s: float) -> None:
+    def _open_session(self, deadline_s: float) -> None:
         """Opens a new channel to the daemon, resumes streams and events, and resends unanswered requests.
 
         Raises HostError.
@@ -488,7 +488,7 @@ class Injector:
                 ):  # heartbeats keep the faults meanwhile
                     return True
                 self._drop_channel()
-                self._attach(self._attach_s)
+                self._open_session(self._open_session_s)
             except HostError as error:
                 LOG.warning("%s", error)
                 silent = isinstance(error, DeadlinePassed)

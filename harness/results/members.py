@@ -22,12 +22,12 @@ class CurrentMembers:
         self,
         hosts: Sequence[str],
         observers: Iterable[str],
-        candidates: Sequence[str],
+        contenders: Sequence[str],
         spares: Iterable[str],
         lock: threading.RLock,
     ) -> None:
         self._hosts = hosts
-        self._candidates = candidates
+        self._contenders = contenders
         self._lock = lock
         self.spares = tuple(spares)
         """The spare hosts that no membership change has used yet."""
@@ -35,7 +35,7 @@ class CurrentMembers:
         """For each host in a membership change, whether its last change certainly removed it. Most recent last."""
         roles: dict[str, MemberRole] = dict.fromkeys(self._hosts, VOTER)
         roles.update(dict.fromkeys(observers, LEARNER))
-        roles.update(dict.fromkeys((*self._candidates, *self.spares), NONE))
+        roles.update(dict.fromkeys((*self._contenders, *self.spares), NONE))
         self.membership = Membership(roles)
         """Updated from the `reconfigure` and `members` ops. Read it only while holding the monitor's lock."""
         self._update_members()
@@ -57,12 +57,12 @@ class CurrentMembers:
         """Recomputes `electors`, `servers` and `observers` from the roles that each host may have."""
         roles = {host: self.membership.possible_roles(host) for host in self._hosts if not self._is_removed.get(host)}
         self.electors = tuple(host for host in roles if roles[host] != {NONE})
-        """The members that elect a leader among themselves. In a lease run, the lock service's servers."""
-        self.servers = tuple(host for host in roles if host in self.electors or host in self._candidates)
+        """The members that elect a leader among themselves."""
+        self.servers = tuple(host for host in roles if host in self.electors or host in self._contenders)
         self.observers = frozenset(host for host in self.electors if VOTER not in roles[host])
 
     def is_member(self, host: str) -> bool:
-        """Returns False for a spare host or a removed server. Lease candidates count as members."""
+        """Returns False for a spare host or a removed server. `ClusterMonitor.contenders` count as members."""
         return host in self.servers
 
     def may_be_removed(self, host: str) -> bool:

@@ -4,8 +4,8 @@ Each report is written to the history as it arrives, with its time converted to 
 feeds it to `harness.results.timeline.leaders`, because a fault that targets "the leader" must know who that is *now*.
 On top of that, the monitor adds a lock, and tracks the `members`, the server `processes` and the lost hosts.
 
-When candidates compete for a lease, the other servers form the lock service, and only those servers lead or follow.
-`plugins.leases.runs.working_candidates` tracks which candidates are working as leader.
+In a plug-in's kind of election, processes other than the servers may compete for the leadership. The plug-in tracks
+these *contenders* in a subclass.
 
 This view is used to target faults and to show progress. It never affects the verdict, because the checkers read only
 the history.
@@ -28,14 +28,11 @@ from onethrone.harness.results.members import CurrentMembers
 from onethrone.harness.results.processes import ProcessStates
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.state_text import describe_end, describe_reports, describe_start
-from onethrone.harness.results.timeline.leaders import Leaders, LeadershipEnd, LeadershipStart
+from onethrone.harness.results.timeline.leaders import Leaders, Leadership, LeadershipEnd, LeadershipStart
 from onethrone.harness.results.timeline.transitions import ServerTransition, transition_of
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
-from onethrone.plugins.leases.checker.watch import OngoingLeadership
-from onethrone.plugins.leases.runs.working_candidates import WorkingCandidates
 
 _Answer = TypeVar("_Answer")
 
@@ -53,24 +50,22 @@ class ClusterMonitor:
         observers: Iterable[str],
         progress: Progress,
         epoch_word: str = "epoch",
-        candidates: Iterable[str] = (),
-        lease: LeaseTerms | None = None,
+        contenders: Iterable[str] = (),
         spares: Iterable[str] = (),
     ) -> None:
         self._recorder = recorder
         self._progress = progress
         self.epoch_word = epoch_word
         self._hosts = tuple(servers)
-        self.candidates = tuple(candidates)
-        self._probed = lease is not None and lease.probed
-        self._working = WorkingCandidates(lease.duration_s if lease else 0.0)
+        self.contenders = tuple(contenders)
+        """The hosts that compete for the leadership without being servers. Empty if the servers compete."""
         self.lock = threading.RLock()
         self._changed = threading.Condition(self.lock)
         self._waiting = 0
         """Number of threads that wait for a change."""
         self._leaders = Leaders()
         self.labels: dict[str, str] = {}
-        self.members = CurrentMembers(self._hosts, observers, self.candidates, spares, self.lock)
+        self.members = CurrentMembers(self._hosts, observers, self.contenders, spares, self.lock)
         self.processes = ProcessStates(self.members.servers, self.lock)
         self._epochs: set[tuple[str | None, int]] = set()
         self._lost: set[str] = set()
@@ -108,8 +103,8 @@ class ClusterMonitor:
                 self.processes.on_state(host, value)
             elif f in ("started", "stopped"):
                 self.processes.on_report(host, f, value)
-            if host in self.candidates:
-                self._update_candidate(host, f)
+            if host in self.contenders:
+                self._on_contender_report(host, f)
             if f == "members":
                 self.members.membership.on_members(host, msgspec.convert(value, Members))
             if f in ("members", "started", "stopped"):
@@ -126,50 +121,15 @@ class ClusterMonitor:
             self.members.decide(self.processes.running)
             self._changed.notify_all()
 
-    def _update_candidate(self, host: str, f: str) -> None:
-        """Updates a candidate's leadership after its report `f`, and logs an unexpected exit."""
-        if f in ("started", "stopped", "want") and not self._probed:  # probed state outlives the process
-            self._working.saw_wait(host, self._recorder.now())
-        elif f == "lead":
-            self._working.saw_turn(host, self._recorder.now())
-        end = self.processes.last_stop(host)
-        if f == "stopped" and end.get("how") == "exit" and not end.get("asked"):
-            self._progress.log(f"{host} exited with code {end.get('code')}")
+    def _on_contender_report(self, host: str, f: str) -> None:
+        """Lets a subclass update its view after a contender's op `f`. The caller holds the lock."""
 
-    def saw_work(self, host: str) -> None:
-        """Notes that work reports from this candidate have just arrived, whether or not they are recorded."""
-        with self.lock:
-            if self.processes.has_exited(host) and not self._probed:  # its last lines arrived after its exit
-                return
-            for line in self._working.saw_work(host, self._recorder.now()):
-                self._progress.log(line)
-            if self._waiting:
-                self._changed.notify_all()
-
-    def leaderships(self) -> list[OngoingLeadership]:
-        """Returns the leaderships of the candidates that are working as leader now, newest first."""
-        with self.lock:
-            return self._working.leaderships(self._recorder.now()) if self.candidates else []
-
-    def working(self) -> tuple[str, ...]:
-        """Returns the candidates that are working as leader now, newest leadership first."""
-        return tuple(leadership.host for leadership in self.leaderships())
-
-    @property
-    def last_work_ns(self) -> int:
-        """When the latest work report arrived, in nanoseconds since the start of the run."""
-        return self._working.last_work_ns
-
-    def _with_somebody_working(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
-        """Returns True if the electing servers among `servers` meet `condition`, and a candidate among them is working.
-
-        Either requirement is skipped if `servers` includes no such host.
-        """
+    def _is_led(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
+        """Returns True if the electing servers among `servers` meet `condition`, or if there are none."""
         hosts = set(servers)
-        stores = [server for server in self.members.electors if server in hosts]
+        electors = [server for server in self.members.electors if server in hosts]
         with self.lock:
-            is_working = hosts.isdisjoint(self.candidates) or not hosts.isdisjoint(self.working())
-            return is_working and (not stores or condition(stores))
+            return not electors or condition(electors)
 
     def report_lines(self, batch: LogBatch) -> None:
         """Adds a batch of log lines to the log index. Its times are on the controller's monotonic clock."""
@@ -216,14 +176,17 @@ class ClusterMonitor:
         """Sets the servers that the fault with this ID may be pausing from now on. Pass no servers when it ends."""
         with self.lock:
             self.processes.paused[fault] = servers
-            self._working.saw_pause(servers)
             if not servers:
                 del self.processes.paused[fault]
 
     def leader(self) -> str | None:
-        """Returns the current leader, or None. In a lease run, this is the leader of the lock service."""
+        """Returns the servers' current leader, or None."""
         with self.lock:
             return self._leaders.leader()
+
+    def leader_under_test(self) -> str | None:
+        """Returns the contender that leads now or, if only servers compete, their leader. None if nobody leads."""
+        return self.leader()
 
     def read(self, question: Callable[[Leaders], _Answer]) -> _Answer:
         """Calls `question` with the leader tracker while holding the lock, and returns its result."""
@@ -237,12 +200,17 @@ class ClusterMonitor:
         events = self._leaders.feed(transition)
         if transition.group is not None or not transition.is_report:  # too noisy to log for each group
             return
-        stores = len(self.members.electors) if self.candidates else None
         for event in events:
             if isinstance(event, LeadershipStart):
-                self._progress.log(f"{transition.host} {describe_start(event.leadership, self.epoch_word, stores)}")
+                self._progress.log(f"{transition.host} {self._describe_start(event.leadership)}")
             elif isinstance(event, LeadershipEnd) and not transition.established:
-                self._progress.log(f"{transition.host} {describe_end(transition, stores)}")
+                self._progress.log(f"{transition.host} {self._describe_end(transition)}")
+
+    def _describe_start(self, leadership: Leadership) -> str:
+        return describe_start(leadership, self.epoch_word)
+
+    def _describe_end(self, state: ServerTransition) -> str:
+        return describe_end(state)
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """Returns a snapshot of the cluster, from which the nemesis picks its targets.
@@ -252,7 +220,7 @@ class ClusterMonitor:
         """
         with self.lock:
             leader, elected = self._leaders.leader(), self._leaders.elected
-            view = ClusterView(
+            return ClusterView(
                 servers=self.members.servers,
                 leader=leader,
                 elected=elected if elected in self.processes.running else None,
@@ -269,21 +237,6 @@ class ClusterMonitor:
                 leading_coordinator=self.leading_coordinator,
                 proxies=self.proxies,
             )
-            return self._with_candidates(view) if self.candidates else view
-
-    def _with_candidates(self, view: ClusterView) -> ClusterView:
-        """Returns `view` with the lease candidates filled in: which are working, have worked, or are waiting."""
-        running = [
-            host for host in self.candidates if host in self.processes.running and not self.processes.is_paused(host)
-        ]
-        worked = self._working.worked
-        return msgspec.structs.replace(
-            view,
-            candidates=self.candidates,
-            working=self.working(),
-            worked=tuple(sorted(worked, key=worked.__getitem__, reverse=True)),
-            waiting=tuple(self._working.waiting(running, self._recorder.now())),
-        )
 
     @property
     def epochs(self) -> int:
@@ -311,17 +264,17 @@ class ClusterMonitor:
     def converged(self, servers: Iterable[str]) -> bool:
         """Returns True if, in each group, all of `servers` last reported that they follow one leader among them.
 
-        If `servers` includes lease candidates, one of them must also be working as leader.
+        If `servers` includes contenders, one of them must also lead.
         """
-        return self._with_somebody_working(servers, self._leaders.converged)
+        return self._is_led(servers, self._leaders.converged)
 
     def has_leader(self, servers: Iterable[str]) -> bool:
         """Returns True if all of `servers` have reported a state, and each group has an established leader.
 
-        Unlike in `converged`, not every server has to follow it. If `servers` includes lease candidates, one of them
-        must also be working as leader.
+        Unlike in `converged`, not every server has to follow it. If `servers` includes contenders, one of them
+        must also lead.
         """
-        return self._with_somebody_working(servers, self._leaders.has_leader)
+        return self._is_led(servers, self._leaders.has_leader)
 
     def reports(self, server: str) -> dict[str | None, ServerTransition | None]:
         """Returns the server's last report for each of its groups, or None for a group with none since it started."""
@@ -343,8 +296,8 @@ class ClusterMonitor:
             }
 
     def silent(self, servers: Iterable[str]) -> list[str]:
-        """Returns those of `servers` that have reported no state since they started. Lease candidates are skipped."""
-        servers = [server for server in servers if server not in self.candidates]
+        """Returns those of `servers` that have reported no state since they started. Contenders are skipped."""
+        servers = [server for server in servers if server not in self.contenders]
         with self.lock:
             return [server for server in servers if not self._leaders.reports(server) or self._only_implied()]
 
@@ -356,7 +309,7 @@ class ClusterMonitor:
     def absent(self) -> set[str]:
         """Returns the servers that are down or lost, or not known to serve under the leader of each of their groups.
 
-        A lease candidate does not have to report that it competes, so it counts as present as soon as it runs.
+        A contender does not have to report that it competes, so it counts as present as soon as it runs.
         """
         with self.lock:
             leaders = self._leaders
@@ -392,6 +345,4 @@ class ClusterMonitor:
             return f"is not running ({end.get('how')} {end.get('code')})"
         if server not in self.processes.running:
             return "was never started"
-        if server in self.candidates:
-            return "is working as leader" if server in self.working() else "is running but not working as leader"
         return describe_reports(self._leaders, server)

@@ -7,29 +7,16 @@ from onethrone.harness.results.timeline.leaders import Leaders, Leadership
 from onethrone.harness.results.timeline.transitions import ServerTransition
 
 
-def describe_start(leadership: Leadership, epoch_word: str, stores: int | None) -> str:
-    """Returns a phrase such as "became leader in term 3".
-
-    Args:
-        stores: The number of servers in the lock service, or None if the run has no lease.
-    """
+def describe_start(leadership: Leadership, epoch_word: str, title: str = "leader") -> str:
+    """Returns a phrase such as "became leader in term 3"."""
     epoch = "" if leadership.epoch is None else f" in {epoch_word} {leadership.epoch}"
-    if stores is None:
-        return f"became leader{epoch}"
-    return "is serving as the lock service" if stores == 1 else f"became leader of the lock service{epoch}"
+    return f"became {title}{epoch}"
 
 
-def describe_end(state: ServerTransition, stores: int | None) -> str:
-    """Returns a phrase such as "stopped leading", given the first state that a server reported after leading.
-
-    Args:
-        stores: The number of servers in the lock service, or None if the run has no lease.
-    """
+def describe_end(state: ServerTransition, what: str = "leading") -> str:
+    """Returns a phrase such as "stopped leading", given the first state that a server reported after leading."""
     if state.role == "LEADING":
         return "no longer reports whether it is the leader"
-    what = "leading"
-    if stores is not None:
-        what = "serving as the lock service" if stores == 1 else "leading the lock service"
     return f"stopped {what}: {state.reason}" if state.reason else f"stopped {what}"
 
 

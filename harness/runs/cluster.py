@@ -1,6 +1,6 @@
 """Creates or connects to the hosts of a run, checks them, and finds the addresses that their peers use.
 
-    with open_cluster(plan, progress) as hosts:
+    with platform.open_cluster(plan, progress) as hosts:
         hosts.remotes["n1"].run(["hostname"])
         hosts.addresses["n1"]                  # ('10.42.0.1',)
 
@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from onethrone.checker.text.plural import plural
-from onethrone.harness import HostError, Message, Option, UnusableHosts, UsageError, joined
+from onethrone.harness import Message, Option, UnusableHosts, UsageError, joined
 from onethrone.harness.hosts import clock_permission, privileges, reachability
 from onethrone.harness.hosts.address_book import AddressBook
 from onethrone.harness.hosts.check import HostReport, check_hosts
@@ -29,25 +29,19 @@ from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECT_DEADLINE_S, CONNECTING_AT_ONCE, UNREACHABLE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
-from onethrone.harness.runs import consent
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.sandbox import Sandbox, classes_of
 from onethrone.harness.systems.services import describe_service, sandboxes_by_host
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.nemesis.fault_types.backends import POD, RESOLVER, Backend
+from onethrone.nemesis.fault_types.backends import RESOLVER, Backend
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.kubernetes.cluster.hosts import PodHosts, pod_hosts
 
 LOGIN_S = 3.0
 """How long a busy machine may take for one SSH login, in seconds."""
-
-_POD_REMEDY = (
-    "Check that your nodes are Ready, that `kubectl exec` works, and that the image of Onethrone's pods was built by "
-    "`onethrone hosts images kubernetes`."
-)
 
 
 @dataclass(frozen=True)
@@ -74,8 +68,6 @@ class ConnectedHosts:
     """The hosts of `Profile.services`, in its order."""
     alike: bool = False
     """Whether the hosts were just created from the same files, so that checking one of them is enough."""
-    pods: PodHosts | None = None
-    """On Kubernetes, the pods behind the hosts."""
 
     @property
     def servers(self) -> list[str]:
@@ -111,52 +103,9 @@ class ConnectedHosts:
 
 
 @contextlib.contextmanager
-def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[ConnectedHosts]:
-    """Creates or connects to the plan's hosts, checks them, and yields them for the duration of the block.
-
-    Raises UsageError, with one reason per line, if the hosts cannot be used: consent is missing, a host is unusable,
-    two hosts cannot reach each other, or a port is taken.
-    """
-    consent.check_plan(plan)
-    open_hosts = _open_pods if plan.kubernetes.enabled else _open_machines
-    with open_hosts(plan, progress, keep) as cluster:
-        yield cluster
-
-
-@contextlib.contextmanager
-def _open_pods(plan: Plan, progress: Progress, keep: bool) -> Iterator[ConnectedHosts]:
-    """Implements `open_cluster` on Kubernetes, where the API tells us the hosts' addresses."""
-    services = tuple(service_hosts(plan, system_of(plan)).values())
-    with pod_hosts(plan, services, progress, keep=keep) as pods, _without_ssh_advice(pods):
-        progress.log(f"connecting to {', '.join(pods.names)}")
-        # All hosts have the programs of our image, so it is enough to check one of them.
-        [report] = check_hosts(pods.names[:1], pods.ssh_config, plan.hosts.ssh, is_new_lab=True)
-        if problems := [f"{report.host}: {one.what}" for one in report.findings if one.level == "unusable"]:
-            raise UnusableHosts(problems, remedy=_POD_REMEDY)
-        common = {
-            **report.capabilities,
-            **clock_permission.capabilities(report.facts, False),
-            **client.capabilities(None, report.host),
-        }
-        capabilities = dict.fromkeys(pods.names, common) | dict.fromkeys(pods.attached, common | {POD.name: ""})
-        with connected(pods.names, pods.ssh_config, plan.hosts.ssh) as (remotes, privilege):
-            yield ConnectedHosts(remotes, pods.addresses, capabilities, privilege, services=services, pods=pods)
-
-
-@contextlib.contextmanager
-def _without_ssh_advice(pods: PodHosts) -> Iterator[None]:
-    """Replaces an error's advice to try `ssh -F`, because the pods' SSH config is gone when the user reads it."""
-    try:
-        yield
-    except HostError as error:
-        if str(pods.ssh_config) in error.remedy:
-            error.remedy, error.texts["remedy"] = _POD_REMEDY, Message(_POD_REMEDY)
-        raise
-
-
-@contextlib.contextmanager
-def _open_machines(plan: Plan, progress: Progress, keep: bool) -> Iterator[ConnectedHosts]:
-    """Implements `open_cluster` for a lab, containers, virtual machines and the user's own hosts."""
+def open_machines(plan: Plan, progress: Progress, keep: bool) -> Iterator[ConnectedHosts]:
+    """Opens a lab, containers, VMs or the user's own hosts. Use `platform.open_cluster`, which checks consent."""
+    are_running = not platform_traits(plan).manages_servers
     own, spec = host_spec(plan.hosts), spec_with_services(plan)
     services = spec.names[len(spec_with_spares(plan.hosts).names) :]
     with contextlib.ExitStack() as stack:
@@ -173,12 +122,12 @@ def _open_machines(plan: Plan, progress: Progress, keep: bool) -> Iterator[Conne
         )
         _refuse_unusable(reports)
         remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))
-        # Attached servers already use their ports. A new lab has no firewall and no other programs. Its network is
+        # Running servers already use their ports. A new lab has no firewall and no other programs. Its network is
         # still checked after the run, before the system is blamed for anything.
-        ports = () if plan.is_attached or is_new_lab else system_of(plan).profile().ports
+        ports = () if are_running or is_new_lab else system_of(plan).profile().ports
         reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
         reachable.refuse()
-        sandboxes = {} if plan.is_attached else sandboxes_by_host(system_of(plan), hosts.names, services)
+        sandboxes = {} if are_running else sandboxes_by_host(system_of(plan), hosts.names, services)
         static = {host: sandbox.traits.addresses for host, sandbox in sandboxes.items() if registry.is_lab(spec)}
         _prepare_sandboxes(remotes, sandboxes, progress, is_lab=registry.is_lab(spec))
         power_command = (
@@ -215,10 +164,7 @@ def spec_with_services(plan: Plan) -> HostSpec:
     Raises UsageError if the system needs something that only a lab provides, and the hosts are not a lab.
     """
     spec = spec_with_spares(plan.hosts)
-    if plan.kubernetes.enabled:
-        return spec
-    if plan.is_attached:
-        _refuse_commands(plan)
+    if not platform_traits(plan).manages_servers:
         return spec
     system = system_of(plan)
     services = system.profile().services
@@ -235,16 +181,6 @@ def spec_with_services(plan: Plan) -> HostSpec:
             remedy=Message("Use ", Option("hosts", f"lab:{len(spec.names)}"), "."),
         )
     return spec
-
-
-def _refuse_commands(plan: Plan) -> None:
-    """Raises UsageError if an application has a `command`. A run on an existing cluster cannot create its host."""
-    for application in plan.applications or ():
-        if application.command:
-            raise UsageError(
-                f"the application {application.title} needs a host of its own, which an attached run cannot create",
-                remedy="Start the application yourself on one of the hosts, and describe its HTTP requests.",
-            )
 
 
 def check_together(hosts: Hosts, plan: HostsPlan, ports: Sequence[ServerPort]) -> tuple[list[HostReport], Reachability]:

@@ -21,7 +21,7 @@ import logging
 import math
 import shlex
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from onethrone.checker.model.schema import Members, RunOp
@@ -38,7 +38,7 @@ from onethrone.harness.runs.faults.fault_router import FaultRouter
 from onethrone.harness.runs.servers import boot_timeout, dns_names
 from onethrone.harness.runs.servers.health_log import HealthLog
 from onethrone.harness.runs.servers.installation import Installation
-from onethrone.harness.runs.servers.intake import EVENTS, HEARTBEATS, SERVICE_LOG, Intake
+from onethrone.harness.runs.servers.intake import EVENTS, SERVICE_LOG, Intake
 from onethrone.harness.runs.servers.own_errors import OwnErrors
 from onethrone.harness.runs.servers.server_files import ServerFiles
 from onethrone.harness.runs.servers.startup import StartOrder
@@ -85,19 +85,23 @@ QUOTED_BYTES = 2000
 """How much of the end of a command's standard error is quoted."""
 
 
-def log_period_s(detect_s: float, *, has_candidates: bool) -> float:
+def log_period_s(detect_s: float) -> float:
     """Returns the seconds between two reads of a server's log.
 
     The period grows with `detect_s`, the system's time to detect a failed leader, from `READ_PERIOD_S` up to
-    `LOG_PERIOD_MAX_S`. A lease test (`has_candidates`) always gets the shortest period.
+    `LOG_PERIOD_MAX_S`.
     """
-    if has_candidates:  # even a short overlap of two lease holders is a violation
-        return READ_PERIOD_S
     return min(max(READ_PERIOD_S, detect_s / READS_PER_DETECTION), LOG_PERIOD_MAX_S)
 
 
 class Deployment:
     """The injectors and servers of one run. As a context manager, it starts the injectors, and cleans up on exit."""
+
+    cleanup_advice = (
+        "The server keeps running until the host cleans up by itself. If the injector and its watchdog were both "
+        "killed, run `onethrone heal` to stop the server"
+    )
+    """What to tell the user about a host that cannot be cleaned up."""
 
     def __init__(
         self,
@@ -113,15 +117,14 @@ class Deployment:
         self._joined = {} if joined is None else joined
         self._cluster = cluster
         self._monitor = monitor
-        self._candidates = run.candidates
-        self._log_period_s = log_period_s(system.profile().timing.detect_s, has_candidates=bool(run.candidates))
+        self._detect_s = system.profile().timing.detect_s
         self._stop_s, step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
         )
         self.installation = installation = Installation(cluster, system, directory, plan.seed, step_down_s)
-        installation.unstarted.update(self._candidates)
-        self.application_hosts = [host for host, spec in installation.specs.items() if spec.is_application]
-        """The hosts of the applications that have a command."""
+        installation.unstarted.update(self._monitor.contenders)
+        self.late_services = [host for host, spec in installation.specs.items() if spec.startup.after_leader]
+        """The hosts of the services that use the cluster, and so start after it has a leader."""
         self._resting = set(monitor.view().spares)
         """The spare hosts, and the hosts whose servers have left. Not even a reboot starts their servers."""
         self.still_broken: list[str] = []
@@ -160,6 +163,11 @@ class Deployment:
             monitor,
         )
 
+    @property
+    def log_period_s(self) -> float:
+        """The seconds between two reads of a server's log."""
+        return log_period_s(self._detect_s)
+
     def __enter__(self) -> Deployment:
         try:
             self._cluster.on_each_host(lambda host: self.installation.folders[host].make())
@@ -191,8 +199,9 @@ class Deployment:
         failed = self._cluster.on_each_host(
             lambda host: None if host in unclean else self.installation.folders[host].remove(), raises=False
         )
-        if self._cluster.pods:  # the folders are in our own pods, which are about to be deleted
-            return
+        self._report_leftovers(failed)
+
+    def _report_leftovers(self, failed: Mapping[str, str]) -> None:
         for host, problem in failed.items():
             self._monitor.announce(
                 f"{host}: could not remove {self.installation.directory} ({problem}); run `onethrone heal` to remove it"
@@ -207,9 +216,8 @@ class Deployment:
             outcome = self._run_heal_command(host)
         except (*UNREACHABLE, ValueError) as error:
             LOG.warning("%s: could not undo the faults: %s", host, error)
-            advice = _POD_CLEANUP_ADVICE if self._cluster.pods else _HOST_CLEANUP_ADVICE
             self._monitor.announce(
-                f"{host}: lost contact with the fault injector, and cannot clean up the host now. {advice}"
+                f"{host}: lost contact with the fault injector, and cannot clean up the host now. {self.cleanup_advice}"
             )
             self.unhealed.add(host)
             return not isinstance(error, ConnectionLost | DeadlinePassed)  # `onethrone heal` can retry later
@@ -236,31 +244,27 @@ class Deployment:
     def start_servers(self, deadline_s: float) -> None:
         """Uploads all files, and starts the servers and services in dependency order.
 
-        Candidates, spares and applications start later. `deadline_s` is the timeout for each request to a host.
+        Contenders, spares and `late_services` start later. `deadline_s` is the timeout for each request to a host.
         Raises HostError and SetupFailed.
         """
         self.installation.unstarted.update(self.installation.specs)
         self._cluster.on_each_host(self.installation.upload_files)
         self._stream_logs()
         self._define(self._resting, deadline_s)
-        later = (*self._candidates, *self._resting, *self.application_hosts)
+        later = (*self._monitor.contenders, *self._resting, *self.late_services)
         hosts = [host for host in self.installation.specs if host not in later]
-        self.order.start(hosts, lambda ready: self._start(ready, deadline_s))
+        self.order.start(hosts, lambda ready: self.start(ready, deadline_s))
         self._status_poller.start()
 
-    def start_candidates(self, deadline_s: float) -> None:
-        """Starts all lease candidates at once. Raises HostError."""
-        self._start(self._candidates, deadline_s)
-
-    def start_applications(self, deadline_s: float) -> None:
-        """Starts the commands of all applications at once. Raises HostError."""
-        self.order.start(self.application_hosts, lambda ready: self._start(ready, deadline_s))
+    def start_late_services(self, deadline_s: float) -> None:
+        """Starts all `late_services` at once. Raises HostError."""
+        self.order.start(self.late_services, lambda ready: self.start(ready, deadline_s))
 
     def _start_definition(self, host: str) -> dict[str, Any]:
         """Returns the description from which the injector starts the host's server in its current release."""
         return self.installation.definition(host, self.installation.release_on[host])
 
-    def _start(self, hosts: Sequence[str], deadline_s: float) -> None:
+    def start(self, hosts: Sequence[str], deadline_s: float) -> None:
         """Starts the servers or services on these hosts at once. Raises HostError if one does not start."""
         self.installation.unstarted.difference_update(hosts)
         requests = {host: {"do": "start", "server": self._start_definition(host)} for host in hosts}
@@ -329,11 +333,9 @@ class Deployment:
             yield ServerAccess(host, connect, run, deadline_s)
 
     def _stream_logs(self) -> None:
-        """Tells the injectors to start streaming the logs of servers and services, and candidates' heartbeats."""
-        for host, server in self.installation.servers.items():
-            self._injectors[host].tail(EVENTS, self.intake.log_path(host), period_s=self._log_period_s)
-            if heartbeat := server.heartbeat:
-                self._injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{heartbeat.path}")
+        """Tells the injectors to start streaming the logs of servers and services."""
+        for host in self.installation.servers:
+            self._injectors[host].tail(EVENTS, self.intake.log_path(host), period_s=self.log_period_s)
         for host in self._cluster.services:
             path = self.installation.specs[host].parser().path
             self._injectors[host].tail(
@@ -395,24 +397,18 @@ class Deployment:
                 self._injectors[host].send(self._injectors[host].prepare(request))
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
-        """Fetches all pending lines while the servers keep running, and returns line counts like `Intake.drain`.
-
-        Candidates first flush the work reports that they have buffered.
-        """
-
-        def catch_up(host: str) -> None:
-            if heartbeat := self.installation.specs[host].heartbeat:
-                self.installation.folders[host].run(_FLUSH.format(path=shlex.quote(heartbeat.flush_path)))
-            self._injectors[host].request("drain", deadline_s).expect()
-
-        failed = self._cluster.on_each_host(catch_up, raises=False)
+        """Fetches all pending lines while the servers keep running, and returns line counts like `Intake.drain`."""
+        failed = self._cluster.on_each_host(lambda host: self._drain(host, deadline_s), raises=False)
         received = {host: self.intake.received(host) for host in self.installation.servers}
         return {host: {"sent": None if host in failed else n, "received": n} for host, n in received.items()}
+
+    def _drain(self, host: str, deadline_s: float) -> None:
+        self._injectors[host].request("drain", deadline_s).expect()
 
     def stop_servers(self, deadline_s: float) -> None:
         """Stops every server gracefully, and then the services. An injector kills a server that does not exit.
 
-        Candidates stop first, and the leader is the last server to stop. Otherwise it might hand over its leadership,
+        Contenders stop first, and the leader is the last server to stop. Otherwise it might hand over its leadership,
         which is not an election under test, or wait for a successor that has exited, as etcd does for 7 s.
         """
         self._status_poller.stop()
@@ -420,9 +416,9 @@ class Deployment:
         self.order.on_shutdown()
         self.intake.shutdown_ns = self.intake.shutdown_ns or time.monotonic_ns()
         stop, leader = Request(do="stop", how="stop"), self._monitor.leader()
-        others = (*self._candidates, *self.installation.unstarted, leader)
+        others = (*self._monitor.contenders, *self.installation.unstarted, leader)
         followers = [host for host in self.installation.servers if host not in others]
-        answers = self._injectors.send_all(dict.fromkeys(self._candidates, stop), deadline_s)
+        answers = self._injectors.send_all(dict.fromkeys(self._monitor.contenders, stop), deadline_s)
         answers |= self._injectors.send_all({host: {**stop, "stop_s": self._stop_s} for host in followers}, deadline_s)
         if leader is not None:
             stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
@@ -438,11 +434,7 @@ class Deployment:
 
     def _reboot(self, host: str, log_tails: str) -> None:
         """Waits for a host to boot after a power cut, and restarts its injector and server. Raises HostError."""
-        folder, path = self.installation.folders[host], self.intake.log_path(host)
-        offsets = {EVENTS: reboots.await_boot(self._cluster.remotes[host], folder, path, log_tails)}
-        if heartbeat := self.installation.servers[host].heartbeat:
-            folder.run(f'rm -f "$1"/{shlex.quote(heartbeat.path)}')
-            offsets[HEARTBEATS] = (0, 0)
+        offsets = self._await_boot(host, log_tails)
         self.installation.reinstall(host)
         self._injectors.restart(host, offsets)
         self.faults.start_latency(reboots.DEADLINE_S, [host])
@@ -453,11 +445,14 @@ class Deployment:
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()
 
+    def _await_boot(self, host: str, log_tails: str) -> dict[str, tuple[int, int]]:
+        """Waits for a host to boot, and returns the position at which each of its streams continues."""
+        folder, path = self.installation.folders[host], self.intake.log_path(host)
+        return {EVENTS: reboots.await_boot(self._cluster.remotes[host], folder, path, log_tails)}
+
     def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
-        """Routes new lines from a host by their stream: to the monitor, the DCS leader tracker, or the intake."""
-        if stream == HEARTBEATS:
-            self._monitor.saw_work(host)
-        elif stream == SERVICE_LOG:
+        """Routes new lines from a host by their stream: to the DCS leader tracker, or the intake."""
+        if stream == SERVICE_LOG:
             self._on_service_lines(host, lines)
         else:
             self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
@@ -509,11 +504,4 @@ class Deployment:
             injector.send(injector.prepare(Request(do="retry")))
 
 
-_HOST_CLEANUP_ADVICE = (
-    "The server keeps running until the host cleans up by itself. If the injector and its watchdog were both killed, "
-    "run `onethrone heal` to stop the server"
-)
-_POD_CLEANUP_ADVICE = "If the pod outlives this run and does not recover, replace it with `kubectl delete pod`"
-
 _HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'
-_FLUSH = 'f="$1"/{path}; : > "$f"; for _ in $(seq 500); do test -e "$f" || exit 0; sleep 0.02; done; exit 1'

@@ -1,6 +1,6 @@
 """Describes what a run would do, for `onethrone run --dry-run`. Nothing is created, and no host is changed.
 
-Hosts are contacted only to find the servers that already run there (`[attach]`), and are then only read. Nothing in an
+Hosts are contacted only to find the servers that already run there, and are then only read. Nothing in an
 untrusted plan (`harness.plan.trust`) is executed, even with --trust, so its hosts are never contacted.
 """
 
@@ -16,28 +16,23 @@ import msgspec
 
 from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.text.plural import plural
-from onethrone.harness.hosts import reachability
-from onethrone.harness.hosts.provision.lab import PROVISIONER
 from onethrone.harness.plan import generated_schedule, run_length, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import (
     Plan,
-    ensemble_of,
     events_of,
     is_default_pod_run,
-    service_hosts,
-    system_of,
     time_limit_s,
 )
 from onethrone.harness.runs import programs
-from onethrone.harness.runs.cluster import ConnectedHosts, connected, spec_with_services
+from onethrone.harness.runs.activity import ActivityPreview, activities_of
 from onethrone.harness.runs.elections import rules_of
+from onethrone.harness.runs.platform import PlatformPreview, check_possible, platform_of
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import (
     Ensemble,
-    Node,
     System,
 )
 from onethrone.harness.systems.services import describe_service
@@ -45,11 +40,6 @@ from onethrone.nemesis import grudges
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
-from onethrone.plugins.applications.plan.schema import ApplicationPlan
-from onethrone.plugins.attach.deployment import attach
-from onethrone.plugins.attach.system import AttachedSystem
-from onethrone.plugins.kubernetes.cluster import install
 
 RUN = "RUN"
 """The placeholder for the name of the run's folder."""
@@ -77,30 +67,30 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
         UsageError: A real run would be refused, as far as can be told without starting it.
     """
     fixed_schedule, left_out = run_schedule.load_schedule(plan)
-    spec_with_services(plan)
+    check_possible(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
-    system, ensemble = locate_system(plan, directory, connect=not (is_untrusted or plan.kubernetes.enabled))
+    platform = platform_of(plan)
+    preview = platform.preview(directory, may_connect=not is_untrusted)
+    system, ensemble = preview.system, preview.ensemble
     run_length.refuse_if_too_slow(plan, system)
     if fixed_schedule is not None:
         generated_schedule.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
-    if isinstance(system, AttachedSystem) or not plan.is_attached:
+    if preview.knows_programs:
         programs.require_files(system, ensemble.nodes)
     fault_types = plan.nemesis.faults if fixed_schedule is None else [fault.type for fault in fixed_schedule.faults]
     capabilities = run_schedule.expected_capabilities(plan, system, fault_types)
     schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
-    listed = plan if is_untrusted else plan.replace(applications=None)  # your own get a shorter description below
-    unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(listed.to_toml())), Path(), is_untrusted)
-    if registry.is_compose(plan.system) and not is_untrusted:
-        unsafe = []  # it would only list the system file that Onethrone generated
+    run_op = parse_run(run_schedule.run_op_value(plan, system, ensemble))
+    activities = [activity.preview(run_op) for activity in activities_of(plan, system)]
     is_whole = verbose or is_untrusted
-    lines = [*unsafe, *_describe_hosts(plan, system, ensemble, is_whole)]
-    lines += [line for application in plan.applications or () for line in _describe_application(application)]
-    lines += _describe_kubernetes(plan, system, is_untrusted)
-    if not plan.kubernetes.enabled and (is_whole or not host_spec(plan.hosts).provisioned):
-        lines += [*_describe_each_host(plan, system, ensemble, directory), ""]
+    lines = [*_describe_commands(plan, activities, is_untrusted), *_describe_hosts(plan, system, ensemble, is_whole)]
+    lines += [line for activity in activities for line in activity.steps]
+    lines += platform.describe(system, is_untrusted=is_untrusted)
+    if not platform_traits(plan).provides_hosts and (is_whole or not host_spec(plan.hosts).provisioned):
+        lines += [*_describe_each_host(plan, preview, directory), ""]
     usually_s = time_limit_s(plan, system) if is_default_pod_run(plan) else None
     lines += _describe_schedule(schedule, usually_s) if is_whole or fixed_schedule else [_sum_up(schedule, usually_s)]
-    lines += _describe_delays(plan, system, ensemble, schedule)
+    lines += _describe_delays(schedule, activities)
     if left_out or over_limits:
         lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
     is_default_mix = fixed_schedule is None and not plan.nemesis.scenarios
@@ -134,6 +124,15 @@ def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | N
     return schedule, "\n".join(lines)
 
 
+def _describe_commands(plan: Plan, activities: Sequence[ActivityPreview], is_untrusted: bool) -> list[str]:
+    """Lists a plan's commands. Those that an activity describes better are left out, but only from the user's own."""
+    document = tomllib.loads(plan.to_toml())
+    if not is_untrusted:
+        explained = {key for activity in activities for key in activity.explained_keys}
+        document = {key: value for key, value in document.items() if key not in explained}
+    return _describe_unsafe(trust.unsafe_values(document), Path(), is_untrusted)
+
+
 def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, is_untrusted: bool) -> list[str]:
     """Returns the lines that list a plan's commands and other side effects, or [] if it has none."""
     if not unsafe:
@@ -144,32 +143,13 @@ def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, is_untrusted
     return [*lines, ""]
 
 
-def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[System, Ensemble]:
-    """Returns the system under test and its ensemble, without starting anything.
-
-    If the plan attaches to running servers and `connect` is True, this connects to their hosts to find them.
-    """
-    spec = host_spec(plan.hosts)
-    if not (plan.is_attached and connect):
-        has_names = spec.scheme == PROVISIONER.scheme
-        nodes = ensemble_of(plan).nodes.values()
-        ensemble = ensemble_of(
-            plan,
-            {node.host: Node(node.host, node.sid, "", directory, node.name if has_names else "") for node in nodes},
-        )
-        return system_of(plan, ensemble), ensemble
-    with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
-        addresses = {name: reachability.own_addresses(remote) for name, remote in remotes.items()}
-        return attach(plan, ConnectedHosts(remotes, addresses, {}, privilege), directory, dry_run=True)
-
-
 def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_commands: bool) -> Iterator[str]:
     """Yields lines about the hosts that the run would create, including those for services."""
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         spares = f", with {plural(len(ensemble.spares), 'spare host')}" if ensemble.spares else ""
         yield f"Creates {spec.text} on this machine{spares}, and removes the hosts at the end."
-    if plan.is_attached:
+    if not platform_traits(plan).manages_servers:
         return
     for service in system.profile().services:
         command = " ".join(service.shell_commands.get("start", "").replace("\\\n", "").split())
@@ -178,46 +158,18 @@ def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, with_command
         yield f"An extra host runs {describe_service(service)}{what}"
 
 
-def _describe_kubernetes(plan: Plan, system: System, is_untrusted: bool) -> Iterator[str]:
-    """Yields lines about what the run would create on Kubernetes, if it runs there."""
-    if not plan.kubernetes.enabled:
-        return
-    if is_untrusted:  # rendering its manifests or chart could download files
-        yield f"Starts PRIVILEGED pods with the image {plan.kubernetes.image} on your Kubernetes cluster."
-        return
-    services = service_hosts(plan, system).values()
-    yield from install.describe(plan, [host for host in services if host not in plan.kubernetes.coordinator_hosts])
-    yield "The run adapts its faults to the pods' timeouts and probes, so a generated schedule is only an example."
-    yield ""
-
-
-def _describe_application(application: ApplicationPlan) -> Iterator[str]:
-    """Yields lines about how the run would start an application, and which requests it would send."""
-    yield f"Tests the application {application.title} with up to {application.rate_per_s:g} requests per second:"
-    if application.command:
-        yield f"  runs on a host of its own: {application.command}"
-    if needs := [*application.files, *application.pypi]:
-        yield f"  sends to that host: {', '.join(needs)}"
-    for verb, request in (("writes", application.write), ("lists", application.list), ("reads", application.read)):
-        if request:
-            yield f"  {verb} with: {request}"
-    if application.kind == "http" and not application.list:
-        yield "  measures only downtime; counting lost and duplicate writes takes `write` and `list`"
-
-
-def _describe_each_host(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
+def _describe_each_host(plan: Plan, preview: PlatformPreview, directory: str) -> Iterator[str]:
     """Yields, for each server host, a heading and lines about what the run would do there."""
+    system, ensemble = preview.system, preview.ensemble
     for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  creates the folder {directory}, and removes it at the end"
         silence_s = plan.nemesis.heal_after_s
         yield f"  runs a fault injector as root, which undoes all faults if it loses contact for {silence_s:g} s"
-        if isinstance(system, AttachedSystem) or not plan.is_attached:
+        if preview.knows_programs:
             yield from (f"  {programs.describe(program)}" for program in system.server(name).needed_programs)
-        if isinstance(system, AttachedSystem):
-            yield from _describe_attached(system, name)
-        elif plan.is_attached:
-            yield "  finds the server described under [attach], follows its log, and restarts it after each fault"
+        if preview.server_steps:
+            yield from preview.server_steps[name]
         else:
             if name in ensemble.spares:
                 yield (
@@ -237,8 +189,8 @@ def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]
     listens = f", which listens on {join_names(ports)}" if ports else ""
     if commands := server.shell_commands:
         what = f"a server as {server.user}{listens}"
-        if name in system.profile().candidates:
-            what = f"a candidate as {server.user}, and restarts it whenever it exits"
+        if role := system.profile().host_roles.get(name):
+            what = f"a {role} as {server.user}, and restarts it whenever it exits"
         yield f"  starts {what}, using these commands from the system file:"
         yield from (f"    {key}: " + command.replace("\n", "\n        ") for key, command in commands.items())
         return
@@ -252,31 +204,6 @@ def _describe_server(system: System, name: str, *, first: bool) -> Iterator[str]
 def _one_line(argv: Sequence[str]) -> str:
     """Formats a command as one shell line, with its newlines escaped."""
     return shlex.join(argv).replace("\n", "\\n")
-
-
-def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:
-    """Yields lines about how the run would follow, stop and restart a server that is already running."""
-    server, spec = system.injector_spec(name), system.server(name)
-    known_as = f", which its peers know as {spec.hostname}" if spec.hostname else ""
-    yield f"  follows the log of {server['what']}{known_as}: {' '.join(spec.command.argv)}"
-    if server["hold"]:
-        yield f"  when a fault stops the server: sends SIGKILL to its processes, and runs {_as_typed(server['hold'])}"
-    if server["start"]:
-        yield f"  when the fault ends: runs {_as_typed(server['start'])}"
-    for fault_types, why in _unsupported_faults(system, name):
-        yield f"  does not support {join_names(fault_types)}: {why}"
-
-
-def _as_typed(command: Sequence[str]) -> str:
-    """Formats a command as a person would type it, without an `sh -c` wrapper."""
-    return command[2] if command[:2] == ["sh", "-c"] else " ".join(command)
-
-
-def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], str]]:
-    """Yields the fault types that the host's server does not support, grouped as (fault types, reason)."""
-    unsupported = system.server(name).unsupported_faults
-    for why in dict.fromkeys(unsupported.values()):
-        yield [fault_type for fault_type, reason in unsupported.items() if reason == why], why
 
 
 def _extent(schedule: Schedule, usually_s: float | None) -> str:
@@ -294,14 +221,13 @@ def _extent(schedule: Schedule, usually_s: float | None) -> str:
     return f"{faults} in {'at least ' if schedule.conditional else ''}{schedule.duration_s:g} s"
 
 
-def _describe_delays(plan: Plan, system: System, ensemble: Ensemble, schedule: Schedule) -> Iterator[str]:
+def _describe_delays(schedule: Schedule, activities: Sequence[ActivityPreview]) -> Iterator[str]:
     """Yields lines about the schedule's waits for recovery, whose length only the real run can tell."""
     if not schedule.conditional:
         return
     yield "The run can take longer, because it waits for the cluster to start and to recover."
-    if plan.applications:
-        run_op = parse_run(run_schedule.run_op_value(plan, system, ensemble))
-        yield f"An application that hangs can add about {longest_proof_ns(run_op) / 60e9:.0f} min each time."
+    for activity in activities:
+        yield from activity.delays
 
 
 def _describe_dependence_on_hosts(with_advice: bool) -> Iterator[str]:

@@ -65,6 +65,7 @@ from onethrone.plugins.applications.plan import files as application_files
 from onethrone.plugins.applications.plan import options as application_options
 from onethrone.plugins.incidents import guessed_release
 from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
+from onethrone.plugins.kubernetes.plan.consent import check_cluster, on_context
 from onethrone.plugins.leases import candidate_options
 from onethrone.plugins.leases.systems.file import compose_store, default_hosts
 
@@ -284,9 +285,9 @@ def with_pods(plan: plans.Plan, options: Options, where: Path | str, *, dry_run:
     from onethrone.plugins.kubernetes.cluster import host_names  # too slow to import for shell completion
 
     toml.raise_problems(where, checks.kubernetes_problems(plan))
-    plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))
+    plan = plan.replace(kubernetes=on_context(plan.kubernetes, options.get("allow_context")))
     if plan.kubernetes.is_allowed or not dry_run:  # a dry run reads the cluster only if there is consent
-        consent.check_plan(plan)
+        check_cluster(plan.kubernetes)
     return host_names.with_hosts(with_start_timeout(plan, options), current_progress(), dry_run=dry_run)
 
 
@@ -329,8 +330,8 @@ def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
 def with_consent(plan: plans.Plan, options: Options) -> plans.Plan:
     """Returns the plan with the options' consent recorded. Raises UsageError if consent for a host is missing."""
     if plan.kubernetes.enabled:
-        plan = plan.replace(kubernetes=consent.on_context(plan.kubernetes, options.get("allow_context")))
-        consent.check_plan(plan)
+        plan = plan.replace(kubernetes=on_context(plan.kubernetes, options.get("allow_context")))
+        check_cluster(plan.kubernetes)
         return plan
     return plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
 

@@ -10,6 +10,7 @@ from onethrone.plugin import Plugin
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.runs.activity import Activity
 
 
 def _plan_part() -> type:
@@ -49,10 +50,17 @@ def _checks() -> Checks:
     return ApplicationChecks()
 
 
+def _activity() -> type[Activity]:
+    from onethrone.plugins.applications.runs.activity import ApplicationActivity
+
+    return ApplicationActivity
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
     plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
     history=(_history,),
     checks=(_checks,),
+    activities=(_activity,),
 )

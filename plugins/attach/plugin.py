@@ -10,6 +10,7 @@ from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.runs.platform import Platform
 
 
 def _traits() -> TraitsReader:
@@ -33,9 +34,16 @@ _TRUST = KeyTrust(
     safe_in_dry_run=True,  # a dry run of an untrusted plan connects to no host
 )
 
+
+def _platform() -> type[Platform]:
+    from onethrone.plugins.attach.platform import AttachPlatform
+
+    return AttachPlatform
+
+
 PLUGIN = Plugin(
     name="attach",
     summary="Tests servers that are already running.",
-    platforms=(PlatformLoaders(_traits, object),),
+    platforms=(PlatformLoaders(_traits, _platform),),
     plan_keys=(PlanKey("attach", _plan_part, in_campaign=None, trust=_TRUST),),
 )

@@ -43,7 +43,6 @@ from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser,
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.faults import FAULT_TYPES
-from onethrone.plugins.kubernetes.nemesis.pod_faults import UNSUPPORTED_ON_EXTERNAL, PodTraits
 
 WHERE = "[attach]"
 """The `where` of errors about servers that are already running."""
@@ -197,10 +196,11 @@ class AttachedSystem:
         configured: What was read from the servers' own configuration.
         warnings: Messages to print when the run starts, such as that the servers' release is too old.
         clients: The clients, if they may write to these servers.
-        pod_traits: What is known about the servers' pods, or None if they are not on Kubernetes.
     """
 
     Settings: Any = None
+    noun = "attached servers"
+    """What messages call the servers."""
 
     def __init__(
         self,
@@ -210,9 +210,7 @@ class AttachedSystem:
         configured: ConfiguredServers,
         warnings: Sequence[str] = (),
         clients: ClientSpec | None = None,
-        pod_traits: PodTraits | None = None,
     ) -> None:
-        self.pod_traits = pod_traits
         self._clients = clients
         self._system = system
         self._ensemble = ensemble
@@ -227,8 +225,7 @@ class AttachedSystem:
         Guarantees that need more than the default log are not enforced.
         """
         profile = self._system.profile()
-        servers = "attached servers" if self.pod_traits is None else "servers in pods"
-        reason = f"{servers} do not log enough data to check it"
+        reason = f"{self.noun} do not log enough data to check it"
         ports = tuple(map(ServerPort, sorted(self._configured.peer_ports)))
         lacking: Collection[Need] = NOT_PROVIDED if self._clients else {*NOT_PROVIDED, "clients"}
         return dataclasses.replace(
@@ -246,10 +243,7 @@ class AttachedSystem:
         """Returns a service's spec with its unsupported faults. If it is already running, the spec follows its log."""
         host = spec.startup.name
         if host not in self._running:
-            if self.pod_traits is None:
-                return spec
-            unsupported = self.pod_traits.unsupported if spec.is_application else UNSUPPORTED_ON_EXTERNAL
-            return dataclasses.replace(spec, unsupported_faults={**spec.unsupported_faults, **unsupported})
+            return spec
         return dataclasses.replace(
             spec,
             command=dataclasses.replace(spec.command, argv=tuple(self._running[host].log)),
@@ -292,11 +286,13 @@ class AttachedSystem:
         """Returns the most recent lines of the server's own log. Empty for a host without a running server."""
         return self._running[host].backlog() if host in self._running else ()
 
+    def _unsupported_anywhere(self) -> dict[str, str]:
+        """Returns the fault types that none of the servers supports, each with the reason."""
+        return {name: fault_type.not_attached for name, fault_type in FAULT_TYPES.items() if fault_type.not_attached}
+
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
         """Returns the fault types that must not be injected into this attached server, each with the reason."""
-        reasons = {name: fault_type.not_attached for name, fault_type in FAULT_TYPES.items() if fault_type.not_attached}
-        if self.pod_traits:
-            reasons = self.pod_traits.unsupported
+        reasons = self._unsupported_anywhere()
         irreversible = self._running[host].irreversible
         for name, fault_type in FAULT_TYPES.items():
             if fault_type.effect == "down" and "start" in irreversible:

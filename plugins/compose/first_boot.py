@@ -51,8 +51,9 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.runs import programs
-from onethrone.harness.runs.cluster import ConnectedHosts, open_cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.platform import open_cluster
 from onethrone.harness.runs.servers.boot_timeout import more_time_advice
 from onethrone.harness.runs.servers.dns_names import nodes_of
 from onethrone.harness.systems import notation
@@ -63,7 +64,7 @@ from onethrone.harness.util.filesystem import files, user_dirs
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import LogFile, Progress, Work
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.attach import deployment as attach
+from onethrone.plugins.attach import finding
 from onethrone.plugins.attach.plan import AttachPlan
 from onethrone.plugins.attach.system import PORTS_MAX, RunningServer
 from onethrone.plugins.compose import document, guess, knowledge, recognition, variables
@@ -566,7 +567,7 @@ class _Lab:
         def on_host(name: str) -> in_force.RunScript:
             env = {"ONETHRONE_RUN": run, "ONETHRONE_ROLE": "member" if name in members else "service"}
             env |= {"ONETHRONE_SERVICE": name, "ONETHRONE_MEMBERS": " ".join(members)}
-            return partial(attach.run_script, self.cluster, self.hosts[name], os.path.dirname(run), env)
+            return partial(finding.run_script, self.cluster, self.hosts[name], os.path.dirname(run), env)
 
         asked = list(members)
         if known_system.in_force.services:
@@ -592,7 +593,7 @@ class _Lab:
     def server(self, name: str) -> RunningServer | str:
         """Returns the server process in a service's container, or the reason why none was found."""
         host = self.hosts[name]
-        process = attach.find_server(
+        process = finding.find_server(
             self.cluster.remotes[host], self.cluster.privilege[host], AttachPlan(log=self.paths[name])
         )
         return process if isinstance(process, str) else dataclasses.replace(process, host=name)

@@ -9,6 +9,7 @@ from onethrone.declarations.systems import SystemLoader
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
+    from onethrone.harness.runs.activity import Activity
     from onethrone.harness.systems.interface import System
 
 
@@ -21,6 +22,12 @@ def _system_from(path: Path) -> type[System]:
     from onethrone.plugins.compose.system import load_class
 
     return load_class(path)
+
+
+def _activity() -> type[Activity]:
+    from onethrone.plugins.compose.activity import ComposeActivity
+
+    return ComposeActivity
 
 
 PLUGIN = Plugin(
@@ -37,4 +44,5 @@ PLUGIN = Plugin(
             sets_hosts=True,
         ),
     ),
+    activities=(_activity,),
 )

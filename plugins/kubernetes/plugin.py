@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.runs.activity import Activity
+    from onethrone.harness.runs.platform import Platform
     from onethrone.harness.systems.interface import System
 
 
@@ -78,13 +80,26 @@ def _checks() -> Checks:
     return PodChecks()
 
 
+def _activity() -> type[Activity]:
+    from onethrone.plugins.kubernetes.runs.activity import KubernetesActivity
+
+    return KubernetesActivity
+
+
+def _platform() -> type[Platform]:
+    from onethrone.plugins.kubernetes.runs.platform import KubernetesPlatform
+
+    return KubernetesPlatform
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
     systems=(Unlisted("labeled", _labeled),),
     system_loaders=(SystemLoader(noun="Kubernetes manifest", refuse=_refuse_as_system),),
-    platforms=(PlatformLoaders(_traits, object),),
+    platforms=(PlatformLoaders(_traits, _platform),),
     plan_keys=(PlanKey("kubernetes", _plan_part, in_campaign="campaign", trust=_TRUST),),
     history=(_history,),
     checks=(_checks,),
+    activities=(_activity,),
 )

@@ -11,6 +11,7 @@ from onethrone.plugin import Plugin
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.runs.activity import Activity
     from onethrone.harness.systems.interface import System
 
 
@@ -32,6 +33,12 @@ def _checks() -> Checks:
     return LeaseChecks()
 
 
+def _activity() -> type[Activity]:
+    from onethrone.plugins.leases.runs.activity import LeaseActivity
+
+    return LeaseActivity
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
@@ -49,4 +56,5 @@ PLUGIN = Plugin(
     ),
     history=(_history,),
     checks=(_checks,),
+    activities=(_activity,),
 )

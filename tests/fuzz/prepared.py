@@ -243,7 +243,7 @@ def _stopping() -> Iterator[None]:
 
     with contextlib.ExitStack() as stack:
         for owner, name, replacement in (
-            (onethrone.harness.runs.run._Run, "execute", started),
+            (onethrone.harness.runs.run, "run_on_hosts", started),
             (onethrone.harness.runs.series.process.RunProcess, "__init__", started),
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
             (onethrone.plugins.serve.catalog, "RESCAN_S", 0),  # or pages show the files of an earlier case

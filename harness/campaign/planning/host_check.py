@@ -27,7 +27,7 @@ from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.runs import consent
-from onethrone.harness.runs.cluster import open_cluster
+from onethrone.harness.runs.platform import open_cluster
 from onethrone.harness.runs.scheduling.run_schedule import Capabilities, usual_fault_types
 from onethrone.harness.runs.series.runner import JOURNAL, RUNS, Series
 from onethrone.harness.util.terminal.progress import Progress, current, working

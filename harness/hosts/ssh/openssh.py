@@ -134,7 +134,7 @@ def connect(name: str, ssh_config: Path | None, deadline: Deadline) -> SshConnec
         options["ForkAfterAuthentication"] = "no"
     master = _start(name, ssh_config, _OPTIONS | options)
     try:
-        return SshConnection(name, _attach(master, name, destination, ssh_config, deadline), master=master)
+        return SshConnection(name, _join_master(master, name, destination, ssh_config, deadline), master=master)
     except BaseException:  # Ctrl-C, too: nobody else ends the master
         master.end()
         raise
@@ -167,7 +167,7 @@ def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Ma
     return MasterProcess(process, directory)
 
 
-def _attach(
+def _join_master(
     master: MasterProcess, name: str, destination: str, ssh_config: Path | None, deadline: Deadline
 ) -> Transport:
     """Waits until the master has logged in and created its control socket, and returns a transport over that socket."""

@@ -1,15 +1,8 @@
-"""The steps of a run that differ between an election among servers and a lease (`checker.model.election_kinds`).
+"""The steps of a run that depend on the kind of election (`checker.model.election_kinds`).
 
-Every run takes the same steps, and asks its `ElectionRules` wherever they differ:
-
-    step                    among servers                         through a lease
-    generate the faults     every host gets the same fault types  each role has its own, timed in units of the lease
-    start the servers       they are under test                   they are the lock service, and get the full deadline
-    start the candidates    there are none                        the run begins with the first work report
-    end a wait              when the checker sees convergence     when one candidate works steadily as leader
-
-Code outside this package does not branch on the kind of election. It may loop over `Profile.candidates`, which is
-empty for an election among servers.
+By default, the servers elect a leader among themselves (`ServerRules`). In a plug-in's kind of election, other
+processes may compete for the leadership, and only use the servers to do so. Those processes are the *contenders*. The
+plug-in supplies its rules through `Activity.election_rules`.
 
 Example:
 
@@ -22,17 +15,20 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
 from onethrone.checker.history import Op
 from onethrone.checker.live.watch import Watch
 from onethrone.checker.model.schema import RunOp
+from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Impossible
@@ -91,6 +87,13 @@ class RunWatch:
         return self._watch.late_applications
 
 
+class NoContenderLed(UsageError):
+    """No contender became leader before the first fault, which points to a mistake in how the system was described."""
+
+    summary = "no contender became leader"
+    """A short text for the log."""
+
+
 class ElectionRules(Protocol):
     """The steps of a run that depend on the kind of election, for one system."""
 
@@ -134,8 +137,19 @@ class ElectionRules(Protocol):
     def describe_failed_start(self, problem: str) -> str:
         """Returns the error message for servers that elected no first leader because of `problem`."""
 
-    def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
-        """Starts the candidates, if there are any, and returns when one of them leads.
+    def create_monitor(
+        self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress
+    ) -> ClusterMonitor:
+        """Returns the monitor that tracks who leads on `hosts`, which include the `spares`."""
+
+    def create_status(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> ClusterStatus:
+        """Returns the object that answers a live cluster's questions from the monitor of `create_monitor`."""
+
+    def deployment_class(self) -> type[Deployment]:
+        """Returns the class that controls the processes on the hosts, if Onethrone starts them."""
+
+    def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
+        """Starts the contenders, if there are any, and returns when one of them leads.
 
         Args:
             deployment: The run's deployment, whose servers already have a leader.
@@ -144,8 +158,8 @@ class ElectionRules(Protocol):
             logs: The run's folder, for errors.
 
         Raises:
-            NoWorkReported: No candidate worked as leader.
-            HostError: A host did not start its candidate.
+            NoContenderLed: None of them became leader.
+            HostError: A host did not start its contender.
         """
 
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -22,12 +22,13 @@ from onethrone.harness.plan.schema import (
     tests_clients_first,
     time_limit_s,
 )
+from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import Profile, ServerSpec, System
-from onethrone.harness.systems.services import unwrapped
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS
 from onethrone.nemesis.faults import FAULT_TYPES, resolve
@@ -39,7 +40,6 @@ from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import AGAINST_CLIENTS, SUPPORTING, Context, Impossible
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.attach.system import AttachedSystem
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, PodTraits
 
 REPORT_LAG_S = 0.15
@@ -146,8 +146,22 @@ class ServerRules:
         """Returns `problem` unchanged, as the error message for servers that elected no first leader."""
         return problem
 
-    def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
-        """Does nothing, because this kind of election has no candidates."""
+    def create_monitor(
+        self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress
+    ) -> ClusterMonitor:
+        """Returns the monitor that tracks who leads on `hosts`, which include the `spares`."""
+        return ClusterMonitor(recorder, hosts, run.learners, progress, self._profile.words.epoch, spares=spares)
+
+    def create_status(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> ClusterStatus:
+        """Returns the object that answers a live cluster's questions from the monitor of `create_monitor`."""
+        return ClusterStatus(monitor, hosts)
+
+    def deployment_class(self) -> type[Deployment]:
+        """Returns the class that controls the processes on the hosts, if Onethrone starts them."""
+        return Deployment
+
+    def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
+        """Does nothing, because only the servers compete."""
 
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:
         """Returns None, because the servers have a leader by now, which is all that a run needs."""
@@ -170,8 +184,8 @@ def _pod_traits(plan: Plan, system: System) -> PodTraits | None:
     """Returns what is known so far about the members' pods, or None if the run is not on Kubernetes."""
     if not plan.kubernetes.enabled:
         return None
-    own, roles = unwrapped(system), roles_of(plan, system)
-    traits = own.pod_traits if isinstance(own, AttachedSystem) and own.pod_traits else plan.kubernetes.pod_traits
+    roles = roles_of(plan, system)
+    traits = system.profile().parts.get(PodTraits) or plan.kubernetes.pod_traits
     listed = [host for host in plan.kubernetes.coordinator_hosts if host in roles.services]
     return traits._replace(operators=tuple(host for host in listed if host not in roles.coordinators))
 

@@ -24,6 +24,7 @@ from onethrone import harness
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs import run
 from onethrone.harness.runs.checking import write_verdict
@@ -95,9 +96,9 @@ class LiveController:
         sys.path += [folder for folder in import_path if folder not in sys.path]
         with contextlib.ExitStack() as resources:
             plan, notices = plan_of(options, resources)
-            if plan.kubernetes.enabled:
+            if (platform := platform_traits(plan)).provides_hosts:
                 remedy = "Use `onethrone.run(plan=..., schedule=...)` instead."
-                raise UsageError("a live cluster cannot run on Kubernetes", remedy=remedy)
+                raise UsageError(f"a live cluster cannot run on {platform.title}", remedy=remedy)
             plan = _with_custom_code(plan, custom_code)
             _refuse_schedule(plan)
             for notice in notices:

@@ -1,7 +1,7 @@
 """The controller's side of the requests that a test can make. Each public method of `LiveSession` is a request.
 
 A *checkpoint* checks the run so far, and then lets it continue. The cluster recovers as at the end of a run, the
-clients make their final reads, the applications list their values, and the hosts send all pending reports. A copy of
+clients make their final reads, the plug-ins' activities finish, and the hosts send all pending reports. A copy of
 the history then gets an `end` op, and is saved as an ordinary run folder, `checkpoints/N`, without the servers' logs.
 """
 
@@ -22,14 +22,13 @@ from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.endpoints import Endpoints
-from onethrone.harness.runs.live.status import ClusterStatus
 from onethrone.harness.runs.phases.context import RunContext
-from onethrone.harness.runs.phases.finish import stop_clients
+from onethrone.harness.runs.phases.finish import finish_activities, stop_activities, stop_clients
+from onethrone.harness.runs.phases.prepare import save_plan
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.applications.runs.activity import finish_applications, stop_traffic
 
 CHECKPOINTS = "checkpoints"
 
@@ -44,7 +43,7 @@ class LiveSession:
         self._nemesis = nemesis
         self._workload = workload
         self._endpoints = endpoints
-        self._status = ClusterStatus(context.monitor, context.host_names, context.run_op.candidates)
+        self._status = context.rules.create_status(context.monitor, context.host_names)
         self._begun: dict[int, Future[str | None]] = {}
         """For each number that the test gave a request, a future of the fault's ID (None for random faults)."""
         self._random_faults_number: int | None = None
@@ -57,7 +56,7 @@ class LiveSession:
         context = self._context
         return {
             "hosts": list(context.host_names),
-            "servers": [host for host in context.host_names if host not in context.run_op.candidates],
+            "servers": [host for host in context.host_names if host not in context.monitor.contenders],
             "services": self._service_names(),
             "members_can_change": has_changing_members(context.plan, context.system),
             "folder": str(context.folder.path.absolute()),
@@ -106,7 +105,7 @@ class LiveSession:
         return leader
 
     def followers(self, group: str | None, timeout_s: float) -> list[str]:
-        """Waits for a leader, and returns the other running voters or waiting candidates. Raises WaitTimeout."""
+        """Waits for a leader, and returns the other running voters or waiting contenders. Raises WaitTimeout."""
         return self._status.followers(self.leader(group, [], timeout_s), self._status.find_group(group))
 
     def converge(self, timeout_s: float | None) -> None:
@@ -203,11 +202,11 @@ class LiveSession:
         with self._checking:
             self._checkpoints += 1
             path = context.folder.path / CHECKPOINTS / str(self._checkpoints)
-            stop_traffic(context)
+            stop_activities(context)
             if self._workload:
                 stop_clients(context, self._workload, with_final_reads=True)
             try:
-                finish_applications(context, with_final_reads=True)
+                finish_activities(context, is_complete=True)
                 self._save(RunFolder(path, path.parent, linked=False))
             except OSError as error:
                 raise HarnessError(f"cannot write {path}: {error.strerror}", remedy=run.DISK_FULL_REMEDY) from None
@@ -217,11 +216,11 @@ class LiveSession:
             return str(path.absolute())
 
     def _resume_clients(self) -> None:
-        """Starts the built-in clients and the traffic to the applications again, after a checkpoint."""
+        """Starts the built-in clients and the activities again, after a checkpoint."""
         if self._workload:
             self._workload.start()
-        for traffic in self._context.applications:
-            traffic.start()
+        for activity in self._context.started_activities:
+            activity.resume()
 
     def _save(self, folder: RunFolder) -> None:
         """Writes the history so far, the plan and the schedule to `folder`, and the verdict if it can."""
@@ -232,14 +231,14 @@ class LiveSession:
         end = {"complete": not reason, "streams": streams, "reason": reason}
         end |= context.deployment.intake.end_fields()
         context.recorder.save_copy(folder.history, end | context.deployment.order.end_fields())
-        run.save_plan(context.plan, folder)
+        save_plan(context.plan, folder)
         self._nemesis.recorded().save(folder.schedule)
         if not context.plan.guarantees:
             write_verdict(folder, Progress(quiet=True))
 
     @functools.cached_property
     def _services(self) -> dict[str, str]:
-        """Maps the names in the system's Compose file to their hosts."""
+        """Maps the system's own names for its services and servers to their hosts."""
         return hosts_of_services(self._context.plan)
 
     def _service_names(self) -> list[str]:
@@ -247,7 +246,7 @@ class LiveSession:
         return [entry.name or host for host, entry in self._context.run_op.services.items()]
 
     def _host(self, name: str) -> str:
-        """Returns the host for a host name or a Compose service name. Raises UsageError if it is unknown."""
+        """Returns the host for a host name or a service's name. Raises UsageError if it is unknown."""
         if name in self._context.host_names:
             return name
         if name not in self._services:

@@ -1,4 +1,4 @@
-"""Creates the workload of a run: the system's built-in clients, or the user's custom clients."""
+"""Starts the workload of a run (the built-in clients, or the user's custom clients), and the plug-ins' activities."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from collections.abc import Callable
 
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.plan import custom
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.runs.endpoints import Endpoints
+from onethrone.harness.runs.faults.loads import Loads
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.workloads.custom import CustomOperations
 from onethrone.harness.workloads.driver_restarts import backoff_limit_s
@@ -17,6 +19,24 @@ from onethrone.harness.workloads.registers import ClusterNews, RegisterWorkload
 from onethrone.harness.workloads.workers import GENTLE_RATE_PER_S, Workload, WorkloadOptions
 
 
+def start_clients(context: RunContext, *, is_live: bool) -> None:
+    """Creates `context.workload`, if the run has one, and starts it."""
+    context.workload = create_built_in_workload(context)
+    if not context.workload and not is_live:  # a live cluster's custom workload runs in the test's process
+        context.workload = create_custom_workload(context)
+    if context.workload:
+        context.deployment.faults.loads = Loads(context.workload)
+        context.workload.start()
+    context.deployment.intake.has_formed = True
+
+
+def start_activities(context: RunContext) -> None:
+    """Starts the plug-ins' activities, one after the other."""
+    for activity in context.activities:
+        context.started_activities.append(activity)  # first, because even half a start has to be stopped
+        activity.start(context.for_activities)
+
+
 def create_built_in_workload(context: RunContext) -> Workload | None:
     """Returns the system's own workload, not yet started, or None if it has none or the plan does not use it."""
     plan = context.plan
@@ -24,7 +44,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
     if clients is None or not plan.workload.is_default:
         return None
     connect = _make_connector(context)
-    is_disposable = not (plan.attach.enabled or plan.kubernetes.namespace)
+    is_disposable = platform_traits(plan).is_disposable
     may_run_fast = clients.lightweight and is_disposable
     default_rate_per_s = None if may_run_fast else GENTLE_RATE_PER_S
     options = WorkloadOptions(
@@ -48,14 +68,14 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         appends="linearizable" in context.run_op.enforced_opt_ins,
         routed=clients.routed,
         delays_s=context.run_op.delays_s,
-        offset=random_offset() if plan.kubernetes.namespace else 0,
+        offset=0 if is_disposable else random_offset(),
     )
 
 
-def create_custom_workload(context: RunContext, resources: contextlib.ExitStack) -> Workload | None:
+def create_custom_workload(context: RunContext) -> Workload | None:
     """Returns the user's workload, not yet started, or None if the plan names no custom client.
 
-    The forwarded ports that its clients connect to stay open until `resources` is closed.
+    The forwarded ports that its clients connect to stay open until the run ends.
 
     Raises:
         UsageError: The custom client cannot be loaded.
@@ -64,9 +84,9 @@ def create_custom_workload(context: RunContext, resources: contextlib.ExitStack)
     if not plan.workload.custom_client:
         return None
     port = custom.load(plan.workload.custom_client, "workload").port
-    hosts = [host for host in context.host_names if host not in context.run_op.candidates] or context.host_names
+    hosts = [host for host in context.host_names if host not in context.monitor.contenders] or context.host_names
     hosts = [host for host in hosts if host not in context.run_op.without_data]
-    endpoints = resources.enter_context(Endpoints(context.cluster, context.system))
+    endpoints = context.resources.enter_context(Endpoints(context.cluster, context.system))
     endpoint_by_host = {host: endpoints.endpoint(host, port) for host in hosts}
     operations = CustomOperations(context.recorder.append_client)
     return custom.workload_of(plan, endpoint_by_host, operations, context.monitor.members.is_member)

@@ -13,17 +13,18 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.activity import Activity, ActivityContext
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.elections.interface import ElectionRules
+from onethrone.harness.runs.elections.interface import ElectionRules, RunWatch
 from onethrone.harness.runs.error_text import summarize_errors
 from onethrone.harness.runs.member_changes import MemberChanges
+from onethrone.harness.runs.platform import Platform
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import System
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.scheduler import UndoFailure
-from onethrone.plugins.applications.runs.traffic import ApplicationTraffic
 
 
 @dataclass
@@ -34,15 +35,19 @@ class RunContext:
     folder: RunFolder
     progress: Progress
     host_names: Sequence[str]
-    """The hosts of all servers, spares and candidates."""
+    """The hosts of all servers, spares and contenders."""
     cluster: ConnectedHosts
     system: System
+    platform: Platform
     rules: ElectionRules
     recorder: Recorder
     monitor: ClusterMonitor
     deployment: Deployment
     run_op: RunOp
     """The value of the history's first op, which describes the run."""
+    watch: RunWatch | None
+    """Decides when a wait for recovery is over. A schedule without such waits needs none."""
+    activities: Sequence[Activity]
     end_by: float = math.inf
     """The `time.monotonic` value by which the schedule should be over, and the final reads should begin."""
     host_problems: dict[str, str] = field(default_factory=dict)
@@ -51,16 +56,30 @@ class RunContext:
     """The faults that could not be undone."""
     test_workload_errors: list[str] = field(default_factory=list)
     """The errors of a workload that runs in the test's own process. Only a live cluster has such a workload."""
-    applications: list[ApplicationTraffic] = field(default_factory=list)
-    """The traffic to each of the user's applications."""
+    workload: Workload | None = None
+    """The clients, once they have been created."""
+    started_activities: list[Activity] = field(default_factory=list)
+    resources: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
+    """Closed at the very end of the last phase."""
+    incomplete_reason: str | None = "it was interrupted"
+    """Why the run cannot pass if it ends now. Only a fault phase that ends without errors clears this."""
     stopped_early: EarlyStop | None = None
     """When and why the run skipped its remaining faults, if it did."""
     error_details: str | None = None
     """If an error ended the run, the lines of its message after the first, which include its advice."""
 
     def __post_init__(self) -> None:
-        """Creates `member_changes`, which depends on the other fields."""
+        """Creates the objects that depend on the other fields."""
         self.member_changes = MemberChanges(self.system, self.host_names, self.deployment, self.monitor, self.boot_s)
+        self.for_activities = ActivityContext(
+            run_op=self.run_op,
+            progress=self.progress,
+            resources=self.resources,
+            cluster=self.cluster,
+            deployment=self.deployment,
+            monitor=self.monitor,
+            recorder=self.recorder,
+        )
 
     @property
     def boot_s(self) -> float:
@@ -69,7 +88,7 @@ class RunContext:
 
     @property
     def servers(self) -> Sequence[str]:
-        """The hosts that elect a leader among themselves: the current members, but not the candidates for a lease."""
+        """The hosts that elect a leader among themselves: the current members, without any contenders."""
         return self.monitor.members.electors
 
     def why_incomplete(self, driver: NemesisDriver, workload: Workload | None) -> str | None:
@@ -80,7 +99,7 @@ class RunContext:
         if workload:
             errors.extend(workload.errors)
         errors.extend(self.test_workload_errors)
-        errors.extend(error for traffic in self.applications for error in traffic.errors)
+        errors.extend(error for activity in self.started_activities for error in activity.errors())
         return summarize_errors(errors)
 
     def record_shutdown(self) -> None:

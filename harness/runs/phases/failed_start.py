@@ -17,6 +17,7 @@ from typing import NoReturn
 
 from onethrone.checker.text.plural import plural
 from onethrone.harness import HarnessError, Message, Text, joined
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.network_check import find_network_problems
@@ -32,12 +33,12 @@ class NoFirstLeader(HarnessError):
 def exited_servers(context: RunContext) -> list[str]:
     """Returns the servers that have exited during startup and will not be restarted.
 
-    An attached server may be restarted by its own service manager, so attached servers count only if all have exited.
+    Servers that we did not start may be restarted by their service manager, so they count only if all have exited.
     """
     processes = context.monitor.processes
     exited = [name for name in context.servers if processes.all_exited([name])]
     exited = [name for name in exited if not processes.last_stop(name).get("restarts")]
-    if context.plan.is_attached and len(exited) != len(context.servers):
+    if 0 < len(exited) < len(context.servers) and not platform_traits(context.plan).manages_servers:
         return []
     return exited
 
@@ -128,19 +129,16 @@ def _quote_last_errors(context: RunContext, exited: Sequence[str]) -> list[str]:
 def _raise_if_setup_is_broken(context: RunContext) -> None:
     """Raises HarnessError if the hosts cannot reach each other, or a server names a leader that nobody knows."""
     context.progress.log("no leader was elected; rechecking the network between the hosts")
-    context.host_problems = find_network_problems(context.cluster, context.system)
+    context.host_problems = find_network_problems(context)
     for name, identity in context.monitor.unknown_leaders().items():
         context.host_problems[name] = f"{name} reports {identity!r} as its leader, but no server has that identity"
     if not context.host_problems:
         return
     first, *others = context.host_problems.values()
     more = f" (and similar problems on {plural(len(others), 'more host')})" if others else ""
-    check_hosts = "Run `onethrone hosts check` to test the hosts, or"
-    if context.plan.kubernetes.enabled:
-        check_hosts = "Check the `members` selector and your NetworkPolicies, or run"
     raise HarnessError(
         f"no leader was elected, because of a problem with the test setup: {first}{more}",
-        remedy=f"{check_hosts} `onethrone system check` to test the system's log patterns.",
+        remedy=f"{context.platform.setup_advice} `onethrone system check` to test the system's log patterns.",
     )
 
 

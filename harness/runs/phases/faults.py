@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Sequence
 
+from onethrone.harness import HarnessError
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import is_default_pod_run, time_limit_s
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
@@ -25,6 +27,27 @@ CATCH_UP_S = 5.0
 
 LiveHandler = Callable[[RunContext, LiveNemesis, Workload | None], None]
 """Requests the faults of a live cluster, in place of a schedule (`harness.runs.live`). The run ends when it returns."""
+
+
+def inject_faults(
+    context: RunContext, faults: Schedule | LiveFaults, live: LiveHandler | None, releases: Releases
+) -> None:
+    """Injects the faults, lets the cluster recover, and notes whether the run is complete. Raises HarnessError.
+
+    Args:
+        faults: The schedule to follow, or the source of faults for a live cluster.
+        live: Requests the faults of a live cluster. It is required unless `faults` is a schedule.
+        releases: The other releases of the system that the servers are upgraded to during the run.
+    """
+    if isinstance(faults, Schedule):
+        driver = inject_schedule(context, faults, context.watch)
+    else:
+        assert live is not None
+        assert context.watch is not None
+        driver = inject_live_faults(context, faults, context.watch, live, context.workload, releases)
+    context.incomplete_reason = context.why_incomplete(driver, context.workload)
+    if context.recorder.failure:
+        raise HarnessError(context.recorder.failure)
 
 
 def inject_schedule(context: RunContext, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
@@ -107,7 +130,7 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         # A schedule that the user or `shrink` supplies runs in full, because it may be after another finding.
         failures=None if plan.nemesis.schedule else _create_failure_watch(context),
         end_by=context.end_by,
-        hosts_start_faults=context.cluster.pods is None,  # a fault has to be repeated in a replacement pod
+        hosts_start_faults=not platform_traits(plan).provides_hosts,  # a replaced host needs its faults again
         always_awaits_recovery=context.run_op.kubernetes,
         # We would never see a lost pod start, and so would wait for the kubelet again and again.
         has_lost_control=lambda: context.run_op.kubernetes and bool(context.deployment.intake.errors),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +17,22 @@ from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.network_check import find_network_problems
 from onethrone.harness.systems.logs.log_parsing import by_hosts
 from onethrone.harness.workloads.workers import Workload
-from onethrone.plugins.applications.runs.activity import finish_applications, stop_traffic
 
 STEP_MIN_S = 5.0
 """Seconds that each step of the shutdown gets, even if earlier steps have used up the plan's `collect_s`."""
+
+
+@contextlib.contextmanager
+def finishing(context: RunContext) -> Iterator[None]:
+    """Calls `finish_run` after the block, so that the servers stop and the history is closed even after an error."""
+    try:
+        yield
+    except Exception as error:
+        context.incomplete_reason, _, context.error_details = describe_error(error, context.folder).partition("\n")
+        raise
+    finally:
+        with context.resources:
+            finish_run(context, context.workload, context.incomplete_reason)
 
 
 def finish_run(context: RunContext, workload: Workload | None, why_incomplete: str | None) -> None:
@@ -29,11 +43,11 @@ def finish_run(context: RunContext, workload: Workload | None, why_incomplete: s
             skips the final reads and the network check.
     """
     deployment = context.deployment
-    stop_traffic(context)
+    stop_activities(context)
     if workload:
         stop_clients(context, workload, with_final_reads=not why_incomplete)
         why_incomplete = why_incomplete or summarize_errors(workload.errors)
-    finish_applications(context, with_final_reads=not why_incomplete)
+    finish_activities(context, is_complete=not why_incomplete)
     deadline = time.monotonic() + context.plan.time.collect_s
     _stop_servers(context, deadline)
     latency = deployment.faults.stop_latency(_time_left_s(deadline))
@@ -50,6 +64,18 @@ def finish_run(context: RunContext, workload: Workload | None, why_incomplete: s
     if log_folders:
         for problem in deployment.files.collect(log_folders, _time_left_s(deadline)):
             context.progress.log(problem)
+
+
+def stop_activities(context: RunContext) -> None:
+    """Tells the activities to end. This comes before the clients' final reads, which can take a long time."""
+    for activity in context.started_activities:
+        activity.stop()
+
+
+def finish_activities(context: RunContext, *, is_complete: bool) -> None:
+    """Waits for the activities to end after `stop_activities`."""
+    for activity in context.started_activities:
+        activity.finish(context.for_activities, is_complete=is_complete)
 
 
 def stop_clients(context: RunContext, workload: Workload, *, with_final_reads: bool) -> None:
@@ -95,9 +121,9 @@ def _stop_servers(context: RunContext, deadline: float) -> None:
 
 def _recheck_network(context: RunContext) -> None:
     """Tests the connections between the hosts, logs any problems, and saves them in `context.host_problems`."""
-    if not context.cluster.pods:
+    if context.platform.can_test_network:
         context.progress.log("rechecking the network between the hosts")
-    context.host_problems = find_network_problems(context.cluster, context.system)
+    context.host_problems = find_network_problems(context)
     for problem in context.host_problems.values():
         context.progress.log(problem)
 

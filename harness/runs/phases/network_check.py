@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from onethrone.harness.hosts import reachability
-from onethrone.harness.runs.cluster import ConnectedHosts
-from onethrone.harness.systems.interface import System
-from onethrone.plugins.attach.system import AttachedSystem
+from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.runs.phases.context import RunContext
 
 
-def find_network_problems(cluster: ConnectedHosts, system: System) -> dict[str, str]:
+def find_network_problems(context: RunContext) -> dict[str, str]:
     """Tests the connections between the servers' hosts, and returns a description for each host that has a problem.
 
     Stop the servers first, because the test uses their ports. A lack of CPU time is not reported here, since the
     history already records it (`checker.deadlines`).
     """
-    if cluster.pods:  # a NetworkPolicy may block our test, and is part of the system under test
+    if not context.platform.can_test_network:
         return {}
-    # Attached servers keep running, so their ports are still in use.
-    ports = () if isinstance(system, AttachedSystem) else system.profile().ports
+    cluster = context.cluster
+    # Servers that somebody else has started keep running, so their ports are still in use.
+    ports = context.system.profile().ports if platform_traits(context.plan).manages_servers else ()
     remotes = {host: cluster.remotes[host] for host in cluster.servers}
     result = reachability.recheck(remotes, cluster.current_addresses, ports, cluster.privilege)
     by_host: dict[str, list[str]] = {}

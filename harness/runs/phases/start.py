@@ -6,7 +6,9 @@ import time
 from collections.abc import Callable, Sequence
 
 from onethrone.harness import HostError
+from onethrone.harness.hosts.provision import registry
 from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs.cpu_use import recording_cpu_use
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.failed_start import exited_servers, fail_without_leader
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
@@ -25,13 +27,16 @@ JOIN_ROUNDS = 3
 
 
 def start_cluster(context: RunContext, releases: Releases) -> None:
-    """Starts the servers and any candidates for a lease, and returns once the cluster is ready for faults.
+    """Starts the servers and any other contenders, and returns once the cluster is ready for faults.
 
     Raises:
         HarnessError: No leader was elected, or a host failed.
         SetupFailed: A service failed, or a dependency was never met.
     """
     deployment, monitor, request_s = context.deployment, context.monitor, context.plan.time.request_s
+    context.recorder.on_phase = deployment.on_phase
+    if context.plan.hosts.make and registry.is_lab(registry.parse(context.plan.hosts.make)):
+        context.resources.enter_context(recording_cpu_use(context.recorder))
     for release in releases.by_version.values():
         deployment.installation.stage(release)
     _start_servers(context)
@@ -39,7 +44,7 @@ def start_cluster(context: RunContext, releases: Releases) -> None:
     _wait_until_replicas_are_eligible(context)
     members = [host for host in context.host_names if monitor.members.is_member(host)]
     deployment.faults.sync_data(members, request_s)
-    context.rules.start_candidates(deployment, monitor, request_s, context.folder.path)
+    context.rules.start_contenders(deployment, monitor, request_s, context.folder.path)
 
 
 def schedule_data_copies(context: RunContext, faults: Schedule | LiveFaults) -> None:

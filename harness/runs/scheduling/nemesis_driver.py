@@ -532,7 +532,7 @@ class NemesisDriver:
 
     def _has_leader(self, monitor: ClusterMonitor) -> bool:
         """Returns True if a server is the leader or, in a lease run, if a candidate is working as leader."""
-        return bool(monitor.working()) if self._candidates else monitor.view().leader is not None
+        return monitor.leader_under_test() is not None
 
     def _on_due(self, pool: ThreadPoolExecutor, entry: TimelineEntry) -> None:
         """Passes a due entry to the scheduler, and submits the resulting steps to the thread pool."""

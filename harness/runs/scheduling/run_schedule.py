@@ -53,6 +53,7 @@ from onethrone.harness.plan.schema import (
     system_of,
 )
 from onethrone.harness.results.run_op import LEASE_DEADLINE, client_guarantees, run_value
+from onethrone.harness.runs.activity import activities_of
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.servers import releases
 from onethrone.harness.systems import mixed, services
@@ -716,16 +717,13 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     value["ensemble"] |= services.service_entries(system, sids, list(service_hosts(plan, system).values()))
     if upgrades:
         value["upgrades"] = [dict(profile.settings) for profile in profiles[1:]]
-    value |= {"kubernetes": True} if plan.kubernetes.enabled else {}
     value["known_limits"] += msgspec.to_builtins(list(plan.known_limits or ()))
     if policy := msgspec.to_builtins(warning_policy.of_plan(plan)):
         value["warning_policy"] = policy
     if lowered := low_thresholds(plan):
         value["low_thresholds"] = lowered
-    if plan.applications:
-        hosts = hosts_of_applications(plan)
-        value["applications"] = {one.title: one.entry(hosts[one.title]) for one in plan.applications}
-        value["proxies"] = list(roles_of(plan, system).proxies)
+    for activity in activities_of(plan, system):
+        value |= activity.run_fields()
     if plan.guarantees:
         value["promises"] = {custom.name_of(reference): reference for reference in plan.guarantees}
     if plan.workload.custom_client:

@@ -62,8 +62,6 @@ EVENTS = "events"
 """The name of the stream that carries a server's log."""
 SERVICE_LOG = "service-log"
 """The name of the stream that carries a service's log. No op comes from it, so it may be incomplete."""
-HEARTBEATS = "heartbeats"
-"""The name of the stream that shows that a candidate is still working as leader (`ServerSpec.heartbeat`)."""
 
 UNREADABLE_MAX = 1000
 """Maximum number of a host's unreadable lines that go into the history; all of them are counted."""
@@ -387,7 +385,7 @@ class Intake:
             self.fail(host, f"could not record the injector event {name!r} in the history: {reason}")
         elif name == "child-exited":
             self._monitor.log(f"{host}: a child process of the server {msgspec.convert(value, Stopped).describe()}")
-        elif name == "stopped" and not value.get("asked") and host not in (*self._run.candidates, *self._killed):
+        elif name == "stopped" and not value.get("asked") and host not in (*self._monitor.contenders, *self._killed):
             stopped = msgspec.convert(value, Stopped)
             details = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             if stopped.permitted_by:

@@ -299,8 +299,8 @@ class StartOrder:
         problem = f"{self._label(host)} {self._last_exit(host).describe()} before a leader was elected"
         return self._error(host, problem, "Fix the problem that its log shows.")
 
-    def application_error(self, host: str, problem: str, remedy: Text) -> SetupFailed:
-        """Returns the error to raise for an application that never worked. It quotes the application's output."""
+    def error_with_output(self, host: str, problem: str, remedy: Text) -> SetupFailed:
+        """Returns the error to raise for a service that never worked. It quotes the service's output."""
         return SetupFailed(problem + self._quote_output(host), remedy=remedy)
 
     def has_exited(self, host: str) -> bool:

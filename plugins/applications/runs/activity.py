@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from onethrone.harness.plan.schema import hosts_of_applications
+from onethrone.checker.model.schema import RunOp
+from onethrone.harness import UsageError
+from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schema import (
+    Plan,
+    hosts_of_applications,
+    roles_of,
+)
+from onethrone.harness.runs.activity import Activity, ActivityContext, ActivityPreview
 from onethrone.harness.runs.endpoints import Endpoints
-from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.programs import HIDDEN
+from onethrone.harness.systems.interface import System
 from onethrone.harness.workloads.interface import ClientNotStarted, SocketLike
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.workers import UnusableClients
 from onethrone.plugins.applications import application_on_host
+from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
 from onethrone.plugins.applications.plan.hosts import with_variables
-from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
 from onethrone.plugins.applications.runs.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.runs.program_client import ProgramClient
 from onethrone.plugins.applications.runs.traffic import ApplicationClient, ApplicationTraffic, first_values
@@ -30,59 +38,116 @@ _EXIT_ADVICE = (
 )
 
 
-def start_applications(context: RunContext, resources: contextlib.ExitStack) -> None:
-    """Starts the applications, checks that they work, and starts the traffic in `context.applications`.
+class ApplicationActivity(Activity):
+    """Starts the user's applications, and sends them requests throughout the run."""
 
-    The connections to the applications stay open until `resources` is closed.
+    def __init__(self, plan: Plan, system: System) -> None:
+        super().__init__(plan, system)
+        self._applications = applications_of(plan)
+        self._traffic: list[ApplicationTraffic] = []
 
-    Raises:
-        UsageError: An application does not answer, or does not list the values that it has acknowledged.
-    """
-    if not context.plan.applications:
-        return
-    context.deployment.start_applications(context.plan.time.request_s)
-    endpoints = resources.enter_context(Endpoints(context.cluster, context.system))
-    operations = ClientOperations(context.recorder.append_client, FIRST_PROCESS)
-    applications = context.plan.applications
-    for application, first in zip(applications, first_values(len(applications)), strict=True):
-        traffic = ApplicationTraffic(
-            application.title,
-            _client_of(context, application, endpoints),
-            operations,
-            rate_per_s=application.rate_per_s,
-            writes=not application.read,
-            lists=context.run_op.applications[application.title].lists,
-            first=first,
+    @classmethod
+    def check(cls, plan: Plan) -> None:
+        """Raises UsageError if an application has a `command`, but the run cannot create a host for it."""
+        for application in applications_of(plan):
+            if application.command and not platform_traits(plan).has_service_hosts:
+                raise UsageError(
+                    f"the application {application.title} needs a host of its own, which an attached run cannot create",
+                    remedy="Start the application yourself on one of the hosts, and describe its HTTP requests.",
+                )
+
+    def run_fields(self) -> Mapping[str, object]:
+        """Returns the applications, and the proxies between them and the cluster."""
+        if not self._applications:
+            return {}
+        hosts = hosts_of_applications(self.plan)
+        return {
+            "applications": {one.title: one.entry(hosts[one.title]) for one in self._applications},
+            "proxies": list(roles_of(self.plan, self.system).proxies),
+        }
+
+    def preview(self, run: RunOp) -> ActivityPreview:
+        """Describes how the run would start each application, and which requests it would send."""
+        if not self._applications:
+            return ActivityPreview()
+        return ActivityPreview(
+            steps=[line for application in self._applications for line in _describe_application(application)],
+            delays=[f"An application that hangs can add about {longest_proof_ns(run) / 60e9:.0f} min each time."],
+            explained_keys=["applications"],
         )
-        context.applications.append(traffic)
 
-    def verify_and_start(traffic: ApplicationTraffic) -> None:
-        context.progress.log(f"checking that the application {traffic.name} works")
-        _verify(context, traffic)
-        traffic.start()
+    def start(self, context: ActivityContext) -> None:
+        """Starts the applications, checks that they work, and starts the traffic.
 
-    _for_each(context.applications, verify_and_start)
+        Raises:
+            UsageError: An application does not answer, or does not list the values that it has acknowledged.
+        """
+        if not self._applications:
+            return
+        context.deployment.start_late_services(self.plan.time.request_s)
+        endpoints = context.resources.enter_context(Endpoints(context.cluster, self.system))
+        operations = ClientOperations(context.recorder.append_client, FIRST_PROCESS)
+        hosts = hosts_of_applications(self.plan)
+        for application, first in zip(self._applications, first_values(len(self._applications)), strict=True):
+            traffic = ApplicationTraffic(
+                application.title,
+                _client_of(context, application, hosts[application.title], endpoints),
+                operations,
+                rate_per_s=application.rate_per_s,
+                writes=not application.read,
+                lists=context.run_op.applications[application.title].lists,
+                first=first,
+            )
+            self._traffic.append(traffic)
+
+        def verify_and_start(traffic: ApplicationTraffic) -> None:
+            context.progress.log(f"checking that the application {traffic.name} works")
+            _verify(context, traffic)
+            traffic.start()
+
+        _for_each(self._traffic, verify_and_start)
+
+    def errors(self) -> list[str]:
+        """Returns the failures of our own clients."""
+        return [error for traffic in self._traffic for error in traffic.errors]
+
+    def stop(self) -> None:
+        """Stops sending requests, without waiting for those in flight."""
+        for traffic in self._traffic:
+            traffic.stop()
+
+    def finish(self, context: ActivityContext, *, is_complete: bool) -> None:
+        """Ends the requests in flight, and logs how many requests succeeded.
+
+        In a complete run, the requests first get time to finish, and each application then lists its stored values.
+        """
+
+        def finish(traffic: ApplicationTraffic) -> None:
+            traffic.drain(is_patient=is_complete)
+            if is_complete and (problem := traffic.final()):
+                context.progress.log(f"the application {traffic.name} did not list its values: {problem}")
+            context.progress.log(traffic.describe())
+
+        _for_each(self._traffic, finish)
+
+    def resume(self) -> None:
+        """Starts sending requests again."""
+        for traffic in self._traffic:
+            traffic.start()
 
 
-def stop_traffic(context: RunContext) -> None:
-    """Stops sending requests to the applications, without waiting for the requests in flight."""
-    for traffic in context.applications:
-        traffic.stop()
-
-
-def finish_applications(context: RunContext, *, with_final_reads: bool) -> None:
-    """Ends the applications' requests in flight after `stop_traffic`, and logs how many requests succeeded.
-
-    With `with_final_reads`, the requests first get time to finish, and each application then lists its stored values.
-    """
-
-    def finish(traffic: ApplicationTraffic) -> None:
-        traffic.drain(is_patient=with_final_reads)
-        if with_final_reads and (problem := traffic.final()):
-            context.progress.log(f"the application {traffic.name} did not list its values: {problem}")
-        context.progress.log(traffic.describe())
-
-    _for_each(context.applications, finish)
+def _describe_application(application: ApplicationPlan) -> Iterator[str]:
+    """Yields lines about how the run would start an application, and which requests it would send."""
+    yield f"Tests the application {application.title} with up to {application.rate_per_s:g} requests per second:"
+    if application.command:
+        yield f"  runs on a host of its own: {application.command}"
+    if needs := [*application.files, *application.pypi]:
+        yield f"  sends to that host: {', '.join(needs)}"
+    for verb, request in (("writes", application.write), ("lists", application.list), ("reads", application.read)):
+        if request:
+            yield f"  {verb} with: {request}"
+    if application.kind == "http" and not application.list:
+        yield "  measures only downtime; counting lost and duplicate writes takes `write` and `list`"
 
 
 def _for_each(applications: Iterable[ApplicationTraffic], action: Callable[[ApplicationTraffic], None]) -> None:
@@ -94,7 +159,7 @@ def _for_each(applications: Iterable[ApplicationTraffic], action: Callable[[Appl
         pool.shutdown(wait=False)  # so that Ctrl-C does not wait for an application that hangs
 
 
-def _verify(context: RunContext, traffic: ApplicationTraffic) -> None:
+def _verify(context: ActivityContext, traffic: ApplicationTraffic) -> None:
     """Checks that an application answers requests and lists what it wrote, before any fault is injected.
 
     Raises UsageError otherwise, which quotes the application's last output if Onethrone started the application.
@@ -104,15 +169,17 @@ def _verify(context: RunContext, traffic: ApplicationTraffic) -> None:
         traffic.verify(order.timeout.step_s)
     except UnusableClients as error:
         host = context.run_op.applications[traffic.name].host
-        if host == CLIENT_HOST or host not in context.deployment.application_hosts:
+        if host == CLIENT_HOST or host not in context.deployment.late_services:
             raise
         remedy = _EXIT_ADVICE if order.has_exited(host) else error.texts["remedy"]
-        raise order.application_error(host, str(error.texts["message"]), remedy) from None
+        raise order.error_with_output(host, str(error.texts["message"]), remedy) from None
 
 
-def _client_of(context: RunContext, application: ApplicationPlan, endpoints: Endpoints) -> ApplicationClient:
+def _client_of(
+    context: ActivityContext, application: ApplicationPlan, host: str, endpoints: Endpoints
+) -> ApplicationClient:
     """Returns the client that sends an application's requests."""
-    host, order = hosts_of_applications(context.plan)[application.title], context.deployment.order
+    order = context.deployment.order
 
     def connect(name: str, port: int) -> SocketLike:
         if host == CLIENT_HOST:
@@ -136,7 +203,7 @@ def _client_of(context: RunContext, application: ApplicationPlan, endpoints: End
     return HttpClient(requests, connect)
 
 
-def _ask_copy(context: RunContext, host: str, timeout_s: float) -> bytes:
+def _ask_copy(context: ActivityContext, host: str, timeout_s: float) -> bytes:
     """Starts a second copy of the client program on `host` to list the stored values, and returns the JSON response.
 
     The copy gets `timeout_s` seconds. Raises HostError.

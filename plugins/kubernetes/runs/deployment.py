@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -14,7 +14,6 @@ from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.logs.voter_counts import voter_count
 from onethrone.plugins.attach.deployment import LOG_STREAMER, POLLER, AttachedDeployment
 from onethrone.plugins.attach.system import AttachedSystem
@@ -22,6 +21,7 @@ from onethrone.plugins.kubernetes.cluster import pods, start_rules
 from onethrone.plugins.kubernetes.cluster.kubectl import KubectlFailed, Object
 from onethrone.plugins.kubernetes.cluster.kubelet import KubeletLog, ObservedTime
 from onethrone.plugins.kubernetes.runs.active_faults import ActiveFaults
+from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
 from onethrone.plugins.kubernetes.runs.leader_watch import LeaderWatch
 from onethrone.plugins.kubernetes.runs.replacements import Replacements
 
@@ -29,17 +29,19 @@ from onethrone.plugins.kubernetes.runs.replacements import Replacements
 class PodDeployment(AttachedDeployment):
     """An `AttachedDeployment` whose servers run in pods, which Kubernetes may replace at any time."""
 
+    cleanup_advice = "If the pod outlives this run and does not recover, replace it with `kubectl delete pod`"
+
     def __init__(
         self,
         plan: Plan,
-        cluster: ConnectedHosts,
+        cluster: ConnectedPods,
         system: AttachedSystem,
         directory: str,
         run: RunOp,
         monitor: ClusterMonitor,
     ) -> None:
         super().__init__(plan, cluster, system, directory, run, monitor)
-        assert cluster.pods is not None
+        self._attached_hosts = cluster.pods.attached
         self._plan = plan
         self._has_one_quorum = run.replication is None and run.groups is None
         self._pods = cluster.pods
@@ -62,7 +64,7 @@ class PodDeployment(AttachedDeployment):
         self.installation.unstarted.update(set(self._cluster.services).difference(self._attached_hosts))
         self._open_kubelet_logs()
         super().start_servers(deadline_s)
-        self._start(sorted(self.installation.unstarted.difference(self.application_hosts)), deadline_s)
+        self.start(sorted(self.installation.unstarted.difference(self.late_services)), deadline_s)
         self._observe(self._watchers)
 
     def _open_kubelet_logs(self) -> None:
@@ -143,6 +145,9 @@ class PodDeployment(AttachedDeployment):
         """Stops watching Kubernetes, and then cleans up as usual."""
         self._watchers.close()
         super()._remove()
+
+    def _report_leftovers(self, failed: Mapping[str, str]) -> None:
+        """Says nothing, because the folders are in our own pods, which are about to be deleted."""
 
     def _run_heal_command(self, host: str) -> dict[str, Any]:
         """Heals from our privileged pod, because no login works once that pod has been killed. Raises HostError."""

@@ -16,12 +16,12 @@ from collections.abc import Callable
 
 from onethrone.harness import HarnessError, describe_unexpected
 from onethrone.harness.hosts.injectors import STEP_DEADLINE_S, Injectors
-from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.plugins.kubernetes.cluster import pods
 from onethrone.plugins.kubernetes.cluster.hosts import PodHosts
 from onethrone.plugins.kubernetes.cluster.kubectl import DEADLINE_S, Object
 from onethrone.plugins.kubernetes.cluster.pods import Pod
 from onethrone.plugins.kubernetes.runs.active_faults import ActiveFaults
+from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
 
 LOG = logging.getLogger(__name__)
 
@@ -38,13 +38,12 @@ class Replacements:
 
     def __init__(
         self,
-        cluster: ConnectedHosts,
+        cluster: ConnectedPods,
         injectors: Injectors,
         faults: ActiveFaults,
         attach: Callable[[str], None],
         fail: Callable[[str, str], None],
     ) -> None:
-        assert cluster.pods is not None
         self._hosts: PodHosts = cluster.pods
         self._cluster = cluster
         self._injectors = injectors

@@ -13,13 +13,15 @@ import re
 import time
 from collections.abc import Mapping, Sequence
 
-from onethrone.harness import Message, Option, Text, UsageError, joined
+from onethrone.harness import Message, Option, Text, joined
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.elections.interface import NoContenderLed
 from onethrone.harness.runs.servers.boot_timeout import more_time_advice
 from onethrone.harness.systems.interface import Profile
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
+from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 
 EXITS_MAX = 3
 """The wait ends when every candidate has exited this many times."""
@@ -43,8 +45,10 @@ _CONTRACT = (
 )
 
 
-class NoWorkReported(UsageError):
+class NoWorkReported(NoContenderLed):
     """No candidate reported working as leader in a way that can be checked, so there is nothing to test."""
+
+    summary = "no candidate produced usable ACT lines"
 
     def __init__(
         self, headline: str, *, remedy: Text, host: str = "", output: Sequence[str] = (), where: str = ""
@@ -68,7 +72,7 @@ class NoWorkReported(UsageError):
         return f"{self.headline}; it last printed: {self.quotes[-1]}" if self.quotes else self.headline
 
 
-def await_first_work(deployment: Deployment, monitor: ClusterMonitor, profile: Profile, logs: str) -> None:
+def await_first_work(deployment: Deployment, monitor: LeaseMonitor, profile: Profile, logs: str) -> None:
     """Waits until a candidate works as leader, and the others have had time to start. Raises NoWorkReported.
 
     `logs` is the run's folder, which errors point to.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +14,13 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.verdict import check
 from onethrone.harness.plan.generated_schedule import allowances_s, usual_fault_types
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
+from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import System
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import dns_rounds, generator
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, DefaultUse, default_fault_types
 from onethrone.nemesis.limits import Limits
@@ -31,7 +33,10 @@ from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
 from onethrone.plugins.leases.nemesis import lease_scenarios
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.plugins.leases.runs.deployment import LeaseDeployment
 from onethrone.plugins.leases.runs.first_work import await_first_work
+from onethrone.plugins.leases.runs.monitor import LeaseMonitor, LeaseStatus
+from onethrone.plugins.leases.systems.parts import candidates_of
 
 CATCH_UP_S = 10.0
 """Seconds that the hosts get to send their latest work reports."""
@@ -137,18 +142,35 @@ class LeaseRules:
         """Returns the error message for a lock service that did not start because of `problem`."""
         return f"the lock service {self._lease.store} did not start: {problem}"
 
-    def start_candidates(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
+    def create_monitor(
+        self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress
+    ) -> ClusterMonitor:
+        """Returns the monitor that tracks who leads on `hosts`, which include the `spares`."""
+        candidates, word = candidates_of(self._profile), self._profile.words.epoch
+        return LeaseMonitor(
+            recorder, hosts, run.learners, progress, word, candidates=candidates, lease=self._lease, spares=spares
+        )
+
+    def create_status(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> ClusterStatus:
+        """Returns the object that answers a live cluster's questions from the monitor of `create_monitor`."""
+        return LeaseStatus(LeaseMonitor.of(monitor), hosts)
+
+    def deployment_class(self) -> type[Deployment]:
+        """Returns the class that controls the processes on the hosts, if Onethrone starts them."""
+        return LeaseDeployment
+
+    def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """Starts all candidates, and waits until one works as leader. Raises NoWorkReported and HostError."""
-        deployment.start_candidates(deadline_s)
+        deployment.start(monitor.contenders, deadline_s)
         monitor.log("started the candidates; waiting for one to work as leader")
-        await_first_work(deployment, monitor, self._profile, str(logs))
+        await_first_work(deployment, LeaseMonitor.of(monitor), self._profile, str(logs))
 
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:
         """Returns a reason to skip all faults if several candidates already seem to work at once, or else None.
 
         The checker makes this decision, so the verdict is sure to give the same reason.
         """
-        if len(monitor.view().worked) < 2:
+        if len(LeaseMonitor.of(monitor).view().worked) < 2:
             return None
         deployment.catch_up(CATCH_UP_S)
         is_unclear = any(reason.code == TURNS_UNCLEAR for reason in check(history).inconclusive)
@@ -156,7 +178,7 @@ class LeaseRules:
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
         """Returns a watch that ends a wait once one candidate works steadily as leader."""
-        return RunWatch(LeaseFailoverWatch(monitor), recorder, run_op)
+        return RunWatch(LeaseFailoverWatch(LeaseMonitor.of(monitor)), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """Returns the seconds for the lock service to start, an old lease to expire, and a candidate to take over."""

@@ -19,7 +19,8 @@ from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.runs.cluster import ConnectedHosts, open_cluster
+from onethrone.harness.runs.cluster import ConnectedHosts
+from onethrone.harness.runs.platform import open_cluster
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.harness.util.terminal.progress import Progress

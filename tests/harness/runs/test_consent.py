@@ -13,7 +13,7 @@ from onethrone.harness.campaign.planning.plan import CampaignPlan, HostsSection,
 from onethrone.harness.cli.commands import main
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import consent
-from onethrone.harness.runs.cluster import open_cluster
+from onethrone.harness.runs.platform import open_cluster
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules
 

@@ -19,6 +19,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.runs import checking
 from onethrone.harness.runs import run as runs
+from onethrone.harness.runs.phases.prepare import RunAttempt
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.support.outputs import HEADLINE_BY_WORD, VALID_BY_WORD, assert_pages_show, command, facts
 
@@ -99,7 +100,7 @@ ENDINGS = {
 def forge(monkeypatch: pytest.MonkeyPatch, changes: list[Change] | None, error: BaseException | None = None) -> None:
     """Let every run write a good history with these changes (None: no history), and then raise the error."""
 
-    def execute_run(run: runs._Run, _: object) -> None:
+    def execute_run(run: RunAttempt, _: object) -> None:
         if changes is not None:
             builder = good()
             for change in changes:
@@ -109,7 +110,7 @@ def forge(monkeypatch: pytest.MonkeyPatch, changes: list[Change] | None, error: 
         if error:
             raise error
 
-    monkeypatch.setattr(runs._Run, "execute", execute_run)
+    monkeypatch.setattr(runs, "run_on_hosts", execute_run)
 
 
 @pytest.mark.slow

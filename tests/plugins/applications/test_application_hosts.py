@@ -11,6 +11,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, roles_of, system_of
 from onethrone.harness.runs.cluster import spec_with_services
+from onethrone.harness.runs.platform import check_possible
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.util import masking
 from onethrone.nemesis.faults import FaultSpec, resolve
@@ -72,4 +73,4 @@ def test_only_a_lab_has_a_host_for_the_application() -> None:
     with pytest.raises(UsageError, match=r"only a lab .* the application app"):
         spec_with_services(plan_for("etcd").replace(hosts=HostsPlan(names=("a", "b", "c"))))
     with pytest.raises(UsageError, match="an attached run cannot create"):
-        spec_with_services(plan_for("etcd").replace(attach=AttachPlan(unit="etcd")))
+        check_possible(plan_for("etcd").replace(attach=AttachPlan(unit="etcd")))

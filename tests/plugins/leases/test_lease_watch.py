@@ -13,13 +13,13 @@ import pytest
 
 from onethrone.checker.history import Op
 from onethrone.harness import Text
-from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
+from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 
 LEASE = LeaseTerms("etcd", duration_s=3, failover_deadline_s=6, grace_s=3)
 HOSTS, CANDIDATES = ("s", "a", "b", "c"), ("a", "b", "c")
@@ -50,7 +50,7 @@ class World(Recorder):
         }
         run = value | {"unjudged": unchecked, "lease": msgspec.to_builtins(LEASE)} | more
         self.progress = Lines()
-        self.monitor = ClusterMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
+        self.monitor = LeaseMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
         self.watch = RunWatch(LeaseFailoverWatch(self.monitor), self, Op(0, 0, "controller", "info", "run", run))
         self.work_spans: dict[str, tuple[float, float]] = {"a": (-5, FOREVER)}
         """From when to when each candidate works, five times a second."""

@@ -21,7 +21,7 @@ from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, with_host_spec
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs.cluster import open_cluster
+from onethrone.harness.runs.platform import open_cluster
 from onethrone.harness.util.terminal.progress import Progress
 from tests.journeys import command
 from tests.support.paths import ROOT

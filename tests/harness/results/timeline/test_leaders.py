@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from onethrone.checker.history import read
+from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.timeline.timeline import Timeline
-from onethrone.harness.runs.live.status import ClusterStatus
 from onethrone.harness.runs.live_view.status import RunStatus
 from onethrone.harness.util.terminal.progress import Progress
 
@@ -61,7 +61,7 @@ def test_everybody_names_the_newest_leader(case: str, pair: tuple[str, str], tmp
         for time_ms, (host, f, value) in enumerate(reports):
             monitor.report(host, f, value, controller_ns=recorder.origin_ns + time_ms * 1_000_000)
     timeline = Timeline.of(read(recorder.path))
-    answers = [monitor.view().leader, monitor.leader(), ClusterStatus(monitor, HOSTS, ()).leader(), screen.leader]
+    answers = [monitor.view().leader, monitor.leader(), ClusterStatus(monitor, HOSTS).leader(), screen.leader]
     assert {*answers, timeline.leaders.leader()} == {None if who is None else pair[who]}
     assert len(timeline.leaderships) == leaderships
 
@@ -73,5 +73,5 @@ def test_a_stale_leader_does_not_stand_in_for_a_paused_one(tmp_path: Path) -> No
             monitor.report(host, "started", {}, controller_ns=0)
             monitor.report(host, *leads(0)[1:], controller_ns=0)
         monitor.set_paused("f1", ["n1"])
-        assert (monitor.view().leader, ClusterStatus(monitor, HOSTS, ()).leader()) == ("n1", None)
+        assert (monitor.view().leader, ClusterStatus(monitor, HOSTS).leader()) == ("n1", None)
         assert not monitor.converged(["n1", "n3"])

@@ -15,12 +15,12 @@ import pytest
 import onethrone
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.errors import HarnessError, HostError, UnusableHosts, UsageError, WaitTimeout
+from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.live import proxy
 from onethrone.harness.runs.live.channel import decode_error, encode_error
 from onethrone.harness.runs.live.reported import ReportedViolations
-from onethrone.harness.runs.live.status import ClusterStatus
 from onethrone.harness.util.terminal.progress import Progress
 
 HOSTS = ("n1", "n2", "n3")
@@ -40,7 +40,7 @@ def leads(monitor: ClusterMonitor, host: str, epoch: int | None, **more: Any) ->
 
 
 def test_only_the_highest_epoch_leads_and_only_while_it_runs(monitor: ClusterMonitor) -> None:
-    status = ClusterStatus(monitor, HOSTS, ())
+    status = ClusterStatus(monitor, HOSTS)
     assert status.leader() is None
     leads(monitor, "n1", 2)
     leads(monitor, "n2", 1)
@@ -54,11 +54,11 @@ def test_only_the_highest_epoch_leads_and_only_while_it_runs(monitor: ClusterMon
 def test_without_epochs_the_latest_leader_leads(monitor: ClusterMonitor) -> None:
     leads(monitor, "n3", None)
     leads(monitor, "n1", None)
-    assert ClusterStatus(monitor, HOSTS, ()).leader() == "n1"
+    assert ClusterStatus(monitor, HOSTS).leader() == "n1"
 
 
 def test_with_groups_every_group_needs_a_leader_unless_one_is_named(monitor: ClusterMonitor) -> None:
-    status = ClusterStatus(monitor, HOSTS, ())
+    status = ClusterStatus(monitor, HOSTS)
     monitor.add_group("g1", HOSTS)
     monitor.add_group("g2", HOSTS[1:])
     monitor.label_group("g2", "stream orders")

@@ -24,7 +24,7 @@ from onethrone.harness.report.outputs.page import write_report
 from onethrone.harness.report.server_logs.logs import ServerLogs
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
-from onethrone.harness.runs.run import save_plan
+from onethrone.harness.runs.phases.prepare import save_plan
 from onethrone.plugins.incidents.analysis import summarize, summary_file
 from onethrone.plugins.incidents.analysis.summarize import summarize_history
 from onethrone.plugins.incidents.report import page_data

@@ -1,8 +1,7 @@
 """The current state of a live cluster, according to its servers' last reports. No verdict depends on it.
 
 `harness.results.timeline.leaders` decides who leads, so an isolated leader counts until it steps down or has a
-successor. In a lease run, the leader is the candidate that most recently began to work as leader. A paused leader is of
-no use to a test, so there is no leader until it resumes or has a successor.
+successor. A paused leader is of no use to a test, so there is no leader until it resumes or has a successor.
 """
 
 from __future__ import annotations
@@ -22,10 +21,9 @@ GROUPS_LISTED = 10
 class ClusterStatus:
     """Answers a test's questions about roles from the monitor. A `group` of None means all groups. Thread-safe."""
 
-    def __init__(self, monitor: ClusterMonitor, hosts: Sequence[str], candidates: Collection[str]) -> None:
+    def __init__(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> None:
         self._monitor = monitor
         self._hosts = hosts
-        self._candidates = candidates
 
     def leader(self, group: str | None = None, other_than: Collection[str] = ()) -> str | None:
         """Returns the group's leader or, with several groups, the host that leads most of them.
@@ -39,13 +37,8 @@ class ClusterStatus:
         return leader if is_usable else None
 
     def followers(self, leader: str, group: str | None = None) -> list[str]:
-        """Returns the other voters that are running and not paused, even if they have not joined the leader yet.
-
-        In a lease run, it returns the waiting candidates.
-        """
+        """Returns the other voters that are running and not paused, even if they have not joined the leader yet."""
         view = self._monitor.view()
-        if self._candidates:
-            return [host for host in self._hosts if host in view.waiting and host != leader]
         left_out = {leader, *view.observers, *view.down}
         members = (host for host in self._hosts if self._reports(host, group))
         return [host for host in members if host not in left_out and not self._monitor.processes.is_paused(host)]
@@ -84,9 +77,6 @@ class ClusterStatus:
 
     def _leaders(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
         """Returns the overall leader of the selected groups, and a list with the leader of each."""
-        if self._candidates:
-            holder = self._monitor.view().holder
-            return holder, [holder]
         return leaders.leader(group), [leaders.leader(name) for name in self._groups(group)]
 
     def _of_host(self, host: str, group: str | None) -> tuple[str, int | None]:
@@ -97,8 +87,6 @@ class ClusterStatus:
             return "down", None
         if self._monitor.processes.is_paused(host):
             return "paused", None
-        if host in self._candidates:
-            return ("working" if host in self._monitor.working() else "waiting"), None
         return self._as_reported(host, group)
 
     def _as_reported(self, host: str, group: str | None) -> tuple[str, int | None]:

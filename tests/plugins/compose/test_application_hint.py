@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.plugins.applications.runs.hint import application_hint
+from onethrone.plugins.compose.application_hint import application_hint
 from onethrone.plugins.compose.specs import from_compose
 from onethrone.plugins.images.containers import Container, Service
 from onethrone.systems import Ensemble, Node, Profile, ServerSpec

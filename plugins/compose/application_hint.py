@@ -28,12 +28,8 @@ def application_hint(system: System, members: Sequence[str]) -> Message | None:
     """Returns a hint to pass --application for the first service that looks like the user's application, or None.
 
     Such a service publishes a port, uses the servers on the hosts `members`, and is not infrastructure like a proxy.
-    A cluster that is only known by its leader's label always gets a hint.
     """
     profile = system.profile()
-    if profile.replication and profile.replication.leader_label:
-        option = Option("application", "http://SERVICE:PORT/PATH")
-        return Message("a label does not show whether the cluster serves requests; to check that, add ", option)
     excluded = list(profile.replication.coordinators if profile.replication else ())
     if profile.clients and profile.clients.routed:
         excluded.append(profile.clients.routed.proxy()[0])

@@ -1,0 +1,28 @@
+"""Makes a run a lease test (`harness.runs.activity`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from onethrone.checker.model.schema import RunOp
+from onethrone.harness import Text
+from onethrone.harness.runs.activity import Activity
+from onethrone.harness.systems.interface import System
+from onethrone.plugins.leases.checker.failover import describe_unenforced
+from onethrone.plugins.leases.runs.rules import LeaseRules
+from onethrone.plugins.leases.systems.parts import terms_of
+
+
+class LeaseActivity(Activity):
+    """Supplies `LeaseRules`, which start the candidates and track their work."""
+
+    @classmethod
+    def election_rules(cls, system: System) -> LeaseRules | None:
+        """Returns the rules for the system's lease, if it has one."""
+        terms = terms_of(system.profile())
+        return LeaseRules(system, terms) if terms else None
+
+    def notices(self, run: RunOp, *, is_live: bool) -> Iterator[Text]:
+        """Yields a remark if the failover deadline is not enforced."""
+        if remark := describe_unenforced(run):
+            yield remark

@@ -1,0 +1,150 @@
+"""The live view of a lease test, which adds the candidates to the core's view of the lock service's servers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+
+import msgspec
+
+from onethrone.harness.results.cluster_status import ClusterStatus
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.results.state_text import describe_end, describe_start
+from onethrone.harness.results.timeline.leaders import Leaders, Leadership
+from onethrone.harness.results.timeline.transitions import ServerTransition
+from onethrone.harness.util.terminal.progress import Progress
+from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.leases.checker.run_part import LeaseTerms
+from onethrone.plugins.leases.checker.watch import OngoingLeadership
+from onethrone.plugins.leases.runs.working_candidates import WorkingCandidates
+
+
+class LeaseMonitor(ClusterMonitor):
+    """A `ClusterMonitor` that also knows which candidates are working as leader. `leader` is the lock service's."""
+
+    def __init__(
+        self,
+        recorder: Recorder,
+        servers: Iterable[str],
+        observers: Iterable[str],
+        progress: Progress,
+        epoch_word: str = "epoch",
+        *,
+        candidates: Iterable[str],
+        lease: LeaseTerms,
+        spares: Iterable[str] = (),
+    ) -> None:
+        super().__init__(recorder, servers, observers, progress, epoch_word, candidates, spares)
+        self._probed = lease.probed
+        self._working = WorkingCandidates(lease.duration_s)
+
+    @staticmethod
+    def of(monitor: ClusterMonitor) -> LeaseMonitor:
+        """Returns the monitor that `LeaseRules` created and the core has handed back, with its own type."""
+        assert isinstance(monitor, LeaseMonitor)
+        return monitor
+
+    def saw_work(self, host: str) -> None:
+        """Notes that work reports from this candidate have just arrived, whether or not they are recorded."""
+        with self.lock:
+            if self.processes.has_exited(host) and not self._probed:  # its last lines arrived after its exit
+                return
+            for line in self._working.saw_work(host, self._recorder.now()):
+                self._progress.log(line)
+            if self._waiting:
+                self._changed.notify_all()
+
+    def leaderships(self) -> list[OngoingLeadership]:
+        """Returns the leaderships of the candidates that are working as leader now, newest first."""
+        with self.lock:
+            return self._working.leaderships(self._recorder.now())
+
+    def working(self) -> tuple[str, ...]:
+        """Returns the candidates that are working as leader now, newest leadership first."""
+        return tuple(leadership.host for leadership in self.leaderships())
+
+    @property
+    def last_work_ns(self) -> int:
+        """When the latest work report arrived, in nanoseconds since the start of the run."""
+        return self._working.last_work_ns
+
+    def leader_under_test(self) -> str | None:
+        """Returns the working candidate whose leadership began last, or None."""
+        return next(iter(self.working()), None)
+
+    def set_paused(self, fault: str, servers: Collection[str]) -> None:
+        """Also remembers the pause, so that a candidate that resumes does not seem to have won the lease."""
+        with self.lock:
+            super().set_paused(fault, servers)
+            self._working.saw_pause(servers)
+
+    def view(self, broken: Iterable[str] = ()) -> ClusterView:
+        """Returns a snapshot of the lock service and the candidates."""
+        with self.lock:
+            return self._with_candidates(super().view(broken))
+
+    def _with_candidates(self, view: ClusterView) -> ClusterView:
+        """Returns `view` with the lease candidates filled in: which are working, have worked, or are waiting."""
+        running = [
+            host for host in self.contenders if host in self.processes.running and not self.processes.is_paused(host)
+        ]
+        worked = self._working.worked
+        return msgspec.structs.replace(
+            view,
+            candidates=self.contenders,
+            working=self.working(),
+            worked=tuple(sorted(worked, key=worked.__getitem__, reverse=True)),
+            waiting=tuple(self._working.waiting(running, self._recorder.now())),
+        )
+
+    def _on_contender_report(self, host: str, f: str) -> None:
+        """Updates a candidate's leadership after its report `f`, and logs an unexpected exit."""
+        if f in ("started", "stopped", "want") and not self._probed:  # probed state outlives the process
+            self._working.saw_wait(host, self._recorder.now())
+        elif f == "lead":
+            self._working.saw_turn(host, self._recorder.now())
+        end = self.processes.last_stop(host)
+        if f == "stopped" and end.get("how") == "exit" and not end.get("asked"):
+            self._progress.log(f"{host} exited with code {end.get('code')}")
+
+    def _is_led(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
+        """Also requires that one of the candidates among `servers` is working, if there are any."""
+        hosts = set(servers)
+        with self.lock:
+            is_working = hosts.isdisjoint(self.contenders) or not hosts.isdisjoint(self.working())
+            return is_working and super()._is_led(hosts, condition)
+
+    def _describe_start(self, leadership: Leadership) -> str:
+        if len(self.members.electors) == 1:
+            return "is serving as the lock service"
+        return describe_start(leadership, self.epoch_word, "leader of the lock service")
+
+    def _describe_end(self, state: ServerTransition) -> str:
+        is_alone = len(self.members.electors) == 1
+        return describe_end(state, "serving as the lock service" if is_alone else "leading the lock service")
+
+    def _describe_server(self, server: str) -> str:
+        is_running = server in self.processes.running and not self.processes.has_exited(server)
+        if server in self.contenders and is_running:
+            return "is working as leader" if server in self.working() else "is running but not working as leader"
+        return super()._describe_server(server)
+
+
+class LeaseStatus(ClusterStatus):
+    """A live cluster's status, in which the leader is the candidate that most recently began to work as leader."""
+
+    _monitor: LeaseMonitor
+
+    def followers(self, leader: str, group: str | None = None) -> list[str]:
+        """Returns the waiting candidates."""
+        waiting = self._monitor.view().waiting
+        return [host for host in self._hosts if host in waiting and host != leader]
+
+    def _leaders(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
+        holder = self._monitor.view().holder
+        return holder, [holder]
+
+    def _as_reported(self, host: str, group: str | None) -> tuple[str, int | None]:
+        if host in self._monitor.contenders:
+            return ("working" if host in self._monitor.working() else "waiting"), None
+        return super()._as_reported(host, group)
