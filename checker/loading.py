@@ -1,43 +1,61 @@
 """Builds the table of facts from a history.
 
-To add a new kind of fact or uncertainty, add a function to `FACTS` or `UNCERTAINTY_SOURCES`.
+This module lists the core's sources of facts and uncertainties, and its gap rules. Plug-ins declare theirs with the
+same classes (`checker.model.extensions`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from operator import attrgetter
+from typing import Any
 
+from onethrone.checker.deadlines import boots, common, leaders, majority, replica_gaps, step_downs, writes
+from onethrone.checker.deadlines import members as member_gaps
+from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.facts import members, replicas, restarts, servers, services, sizes, uncertainties
 from onethrone.checker.facts.faults import find_faults
 from onethrone.checker.facts.record import HistoryRecord
+from onethrone.checker.facts.sources import FactSource, UncertaintySource
 from onethrone.checker.facts.table import Table
+from onethrone.checker.guarantees import catch_up, service_recovery
 from onethrone.checker.history import HistoryError, Op, ordered
+from onethrone.checker.model.extensions import HistoryExtension, extensions_of
 from onethrone.checker.model.schema import InvalidValue, RunOp, State, Stored
 from onethrone.checker.parsing import parse_value
-from onethrone.plugins.kubernetes.checker import kubelet, voter_counts
-from onethrone.plugins.leases.checker import candidates
+from onethrone.checker.violations import dns_outages
 
 FACTS = (
-    sizes.facts,
-    kubelet.facts,
-    servers.facts,
-    servers.broken_disks,
-    servers.crashes,
-    servers.recoveries,
-    restarts.closed_ports,
-    members.facts,
-    replicas.facts,
-    services.facts,
-    candidates.facts,
+    FactSource(sizes.facts, rank=100),
+    FactSource(servers.facts, rank=200),
+    FactSource(servers.broken_disks, rank=300),
+    FactSource(servers.crashes, rank=400),
+    FactSource(servers.recoveries, rank=500),
+    FactSource(restarts.closed_ports, rank=600),
+    FactSource(members.facts, rank=700),
+    FactSource(replicas.facts, rank=800),
+    FactSource(services.facts, rank=900),
 )
-"""The functions that add facts to a table. The order matters: each may read the facts that earlier ones added."""
 UNCERTAINTY_SOURCES = (
-    uncertainties.uncertainties,
-    members.uncertainties,
-    services.uncertainties,
-    kubelet.uncertainties,
-    voter_counts.uncertainties,
+    UncertaintySource(uncertainties.uncertainties, rank=100),
+    UncertaintySource(members.uncertainties, rank=200),
+    UncertaintySource(services.uncertainties, rank=300),
 )
+GAP_RULES: tuple[GapRule[Any], ...] = (
+    *common.RULES,
+    *majority.RULES,
+    *leaders.RULES,
+    *writes.RULES,
+    *step_downs.RULES,
+    *member_gaps.RULES,
+    *boots.RULES,
+    *dns_outages.RULES,
+    *catch_up.RULES,
+    *service_recovery.RULES,
+    *replica_gaps.RULES,
+)
+"""The core's rules for deadlines. Their order matters only in the docs."""
+
 _NO_RUN = Op(0, 0, "controller", "info", "run", {"ensemble": {"": {"sid": 0}}, "settings": {}, "faults_known": False})
 """A placeholder for a `run` op that cannot be read."""
 
@@ -47,6 +65,7 @@ def load(ops: Iterable[Op]) -> Table:
 
     Raises:
         InvalidValue: An op is malformed, or there is none.
+        PluginError: The history needs a plug-in that is not installed.
     """
     record = load_record(ops)
     return tabulate(record, record.run)
@@ -91,17 +110,29 @@ def tabulate(record: HistoryRecord, run: RunOp, ignored_faults: Collection[str] 
     """
     events = _by_group(ordered(record.events), run)
     faults = [fault for fault in find_faults(events[None], run) if fault.name not in ignored_faults]
-    root = Table(record, run, events[None], faults)
+    extensions = (*FACTS, *UNCERTAINTY_SOURCES, *GAP_RULES, *extensions_of(run.plugins, HistoryExtension))
+    root = Table(record, run, events[None], faults, extensions)
     for name in run.groups or ():
-        group = root.groups[name] = Table(record, run.for_group(name), events[name], root.faults)
+        group = root.groups[name] = Table(record, run.for_group(name), events[name], root.faults, extensions)
         group.root, group.group = root, name
     for table in [root, *root.groups.values()]:
-        for facts in FACTS:
-            table.add(facts(table))
-        table.uncertainties = [uncertainty for find in UNCERTAINTY_SOURCES for uncertainty in find(table)]
+        _fill(table)
     if run.groups is None:
         root.groups[None] = root
     return root
+
+
+def _fill(table: Table) -> None:
+    by_rank = attrgetter("rank")
+    for facts in sorted(table.extensions(FactSource), key=by_rank):
+        table.add(facts.find(table))
+    sources = sorted(table.extensions(UncertaintySource), key=by_rank)
+    table.uncertainties = [uncertainty for source in sources for uncertainty in source.find(table)]
+
+
+def gap_rules(plugins: Iterable[str]) -> list[GapRule[Any]]:
+    """Returns the gap rules of the core, and then those of these plug-ins."""
+    return [*GAP_RULES, *extensions_of(tuple(plugins), GapRule)]
 
 
 def _by_group(events: list[Op], run: RunOp) -> dict[str | None, list[Op]]:

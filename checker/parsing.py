@@ -23,7 +23,7 @@ from onethrone.checker import catalog
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op, Process
 from onethrone.checker.model.extensions import parse_run
-from onethrone.checker.model.op_types import CONTROLLER_OPS, SERVER_OPS, check_process
+from onethrone.checker.model.op_types import CONTROLLER_OPS, SERVER_OPS, check_process, find_op_type
 from onethrone.checker.model.schema import (
     RESERVED_NAMES,
     SCHEMA,
@@ -44,8 +44,6 @@ from onethrone.checker.model.schema import (
     Stored,
 )
 from onethrone.checker.model.units import SECONDS_MAX
-from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletOp
-from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
 
 
 def parse_value(op: Op, run: RunOp | None) -> bool:
@@ -56,10 +54,11 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
         run: The parsed value of the history's first op; None while parsing that op. A `group` op adds to its groups.
 
     Returns:
-        False if the schema has no type for the op. The value is then unchanged.
+        False if neither the core nor a plug-in of the run has a type for the op. The value is then unchanged.
 
     Raises:
         InvalidValue: The value is malformed, or contradicts `run`.
+        PluginError: The history needs a plug-in that is not installed.
     """
     process: Any = op.process
     f = op.f
@@ -73,22 +72,37 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
     else:
         kind = CONTROLLER_OPS.get(f) if process == "controller" else None
     if kind is None:
-        if not isinstance(process, int) and not (from_server and f in UNSORTED_REPORTS):
-            check_process(op)
-        if f in _REMARK_CHECKS and run is not None and from_server:
-            _REMARK_CHECKS[f](op, run)
-        return False
-    if kind is not FaultOp and kind is not Reconfigure and op.type != "info":
-        raise InvalidValue(f"{f!r} is a report, so its type must be 'info', not {op.type!r}")
-    try:
-        value: Any = _convert_state(op.value) if kind is State else _convert(op.value, kind)
-    except msgspec.ValidationError as error:
-        raise InvalidValue(f"the value of {f!r} is invalid: {error}") from None
+        return _parse_other(op, run, from_server)
+    value = _typed_value(op, kind)
     _check(op, value, run)
-    if kind is KubeletOp and run is not None and value.host not in (*run.ensemble, *run.services):
-        raise InvalidValue(f"'kubelet' is about {value.host!r}, which is not in the run's ensemble")
     op.value = value
     return True
+
+
+def _parse_other(op: Op, run: RunOp | None, from_server: bool) -> bool:
+    """Does the work of `parse_value` for an op that the core has no type for."""
+    if run is not None and (declared := find_op_type(op.f, run)):
+        has_right_sender = from_server if declared.sender == "host" else op.process == "controller"
+        if has_right_sender:
+            value = _typed_value(op, declared.value_type)
+            if declared.check:
+                declared.check(op, value, run)
+            op.value = value
+            return True
+    if not isinstance(op.process, int) and not (from_server and op.f in UNSORTED_REPORTS):
+        check_process(op, run)
+    if op.f in _REMARK_CHECKS and run is not None and from_server:
+        _REMARK_CHECKS[op.f](op, run)
+    return False
+
+
+def _typed_value(op: Op, kind: type[msgspec.Struct]) -> Any:
+    if kind is not FaultOp and kind is not Reconfigure and op.type != "info":
+        raise InvalidValue(f"{op.f!r} is a report, so its type must be 'info', not {op.type!r}")
+    try:
+        return _convert_state(op.value) if kind is State else _convert(op.value, kind)
+    except msgspec.ValidationError as error:
+        raise InvalidValue(f"the value of {op.f!r} is invalid: {error}") from None
 
 
 def _check_status(op: Op, run: RunOp) -> None:
@@ -133,8 +147,6 @@ def _check(op: Op, value: Any, run: RunOp | None) -> None:
         _check_server(op.process, value, run)
         if kind is not Started:
             _check_group(value.group, run)
-    elif (kind is WorkReport or kind is Lead or kind is Want) and run.ensemble[str(op.process)].role != "candidate":
-        raise InvalidValue(f"{op.process} reports {op.f!r}, but it is not a candidate in the run's ensemble")
 
 
 def _convert_state(value: Any) -> Any:
@@ -285,9 +297,10 @@ def _check_membership(f: str, value: Reconfigure | Members, run: RunOp) -> None:
         raise InvalidValue(f"{f!r}: {outsiders[0]!r} is not a host in the run's ensemble; {advice}")
     if len(set(hosts)) < len(hosts):
         raise InvalidValue(f"{f!r}: {max(hosts, key=hosts.count)} is listed twice")
+    fixed_by = run.election_model.members_fixed_by
     fixed = {
         "groups": run.groups is not None,
-        "a lease": run.lease,
+        fixed_by: fixed_by is not None,
         "a hierarchical quorum": run.quorum.kind != "majority",
     }
     for feature, is_used in fixed.items():
@@ -333,7 +346,7 @@ def _check_server(host: Process, value: State | Started | Stored, run: RunOp) ->
 
 def _needs_epochs(run: RunOp) -> bool:
     """Returns True if leaders must report their epoch, because `unique-leader` is checked by epochs."""
-    return run.lease is None and run.replication is None and "unique-leader" not in run.unchecked
+    return run.election_model.needs_epochs and "unique-leader" not in run.unchecked
 
 
 def _check_fault(fault: FaultOp, f: str, run: RunOp) -> None:

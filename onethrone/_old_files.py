@@ -12,6 +12,8 @@ names. Translation has two steps:
 >>> plan
 {'name': 'cut-clients', 'nemesis': {'faults': ['kill', 'isolate-clients']}}
 
+It also knows which plug-ins a history of release 0.6 or earlier needs (`plugins_of_run`).
+
 This module prints nothing. For the files that users write, `harness.util.formats.toml` prints the deprecation notice.
 """
 
@@ -45,6 +47,13 @@ _RUN_KEYS: dict[str, tuple[str, object]] = {
     "imported": ("incidents", None),
 }
 """Maps keys of the `run` op to the plug-in that now reads them, and to the value that means "not used"."""
+
+PLUGIN_OF_OP = {"act": "leases", "lead": "leases", "want": "leases", "kubelet": "kubernetes", "voters": "kubernetes"}
+"""Maps the ops that any history of release 0.6 could have to the plug-ins that now declare them."""
+PLUGIN_OF_ROUTED_CLIENT = "applications"
+"""The plug-in that now checks client ops with `via`. In release 0.6, nothing in the `run` op announced them."""
+MARKER_KEYS = {"label": "leader_label", "Lease": "leader_lease"}
+"""Maps values of `Replication.marker_type` to the keys under which histories have always had the marker's name."""
 
 _NAME = re.compile(r"(?<![\w.:@/-])[\w-]+(?=(?:\.\d+)?(?:[\s,]|\Z))")
 """A name in a value such as "kill,pause" or "long-cut.2". It does not match in "host:NAME", "@ID" or "FILE.py".
@@ -128,12 +137,23 @@ def plugins_of_run(run: Mapping[str, Any]) -> set[str]:
     if any(isinstance(entry, dict) and entry.get("role") == "candidate" for entry in entries):
         plugins.add("leases")
     if isinstance(replication := run.get("replication"), dict):
-        if replication.get("leader_label") or replication.get("leader_lease"):
+        if any(map(replication.get, MARKER_KEYS.values())):
             plugins.add("kubernetes")
         if run.get("plugins") is None:
             # Every run with a primary had its settings checked, and could have a client behind a proxy or Sentinels.
             plugins |= {"applications", "failover_settings"}
     return plugins
+
+
+def with_marker_fields(run: Table) -> Table:
+    """Returns the value of a `run` op with the fields of `Replication` in place of the `MARKER_KEYS`."""
+    if not isinstance(run.get("replication"), dict):
+        return run
+    replication = dict(run["replication"])
+    for marker_type, key in MARKER_KEYS.items():
+        if name := replication.pop(key, None):
+            replication = {"marker_type": marker_type, "marker_name": name} | replication
+    return run | {"replication": replication}
 
 
 def _has_key(text: bytes, key: str) -> bool:

@@ -5,11 +5,10 @@ In a *failover*, a verified fault takes the leader away, and another host takes 
 The rules:
 
 1.  Among servers, a fault takes the leader away if the leader is no longer part of a healthy majority. The failover is
-    complete when a healthy majority has another leader. `plugins.leases.checker.lease_stats` has the rule for a lease.
+    complete when a healthy majority has another leader. Another kind of election counts its own failovers.
 2.  It is not a failover if the same leader returns, or if it crashes by itself, is asked to step down or is removed.
 3.  Among servers, a failover counts only if `convergence` is enforced, because otherwise no deadline is known. For the
-    same reason, the promotion of a replica does not count if it was not required. A lease always has a deadline, which
-    follows from its duration. If that deadline is not enforced, missing it is a warning.
+    same reason, the promotion of a replica does not count if it was not required.
 4.  A run with `default_faults` and no failover is inconclusive. Any other run says so in its headline.
 
 Example: n1 is the leader, and is killed. If n2 is the next leader, that is a failover. If n1 restarts and becomes the
@@ -25,10 +24,10 @@ from onethrone.checker.facts import replicas, sizes
 from onethrone.checker.facts.conditions import NOBODY, certain_majority, conditions, converged, leaders
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.model.election_kinds import ElectionKind
 from onethrone.checker.model.results import Reason, Result
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.model.wording import describe_cluster
-from onethrone.plugins.kubernetes.checker import marked_leaders
 
 NO_FAILOVER, NO_DEADLINE = "no-failover", "no-failover-deadline"
 CODES: Final = frozenset({NO_FAILOVER, NO_DEADLINE, "lead-never-moved", "no-long-fault"})
@@ -47,8 +46,8 @@ def stats(table: Table) -> dict[str, int]:
 
 def count_among_servers(table: Table) -> int:
     """Returns how often a verified fault took a group's leader away and a different server replaced it."""
-    if marked_leaders.marker(table):
-        return marked_leaders.count_failovers(table)
+    if table.run.replication and table.run.replication.marker:
+        return _count_marker_moves(table)
     healthy_leaders = leaders(table).combine(
         certain_majority(table), lambda hosts, majority: hosts & majority.hosts if majority else NOBODY
     )
@@ -77,6 +76,19 @@ def count_among_servers(table: Table) -> int:
     return len(replacements)
 
 
+def _count_marker_moves(table: Table) -> int:
+    """Returns how often the leader's marker moved to another member while a fault affected the old leader.
+
+    Such a failover counts even if it was not required, as with two members, because it shows what the cluster can do.
+    """
+    count = 0
+    for old, _, time, _ in replicas.takeovers(table):
+        effects = [fact for fault in table.faults_at(time) if fault.started for fact in fault.effects]
+        if time < table.shutdown_at and any(old in (fact.host, fact.peer) for fact in effects):
+            count += 1
+    return count
+
+
 @derived
 def _with_other_leader(table: Table, hosts: frozenset[str]) -> Intervals:
     """Returns the times at which a server other than these hosts led a quorum."""
@@ -89,26 +101,21 @@ def _was_due(table: Table, time: int) -> bool:
     return not promotions or conditions(table, "sure").at(max(promotions) - 1).expected is not None
 
 
-def _guarantee(run: RunOp) -> str:
-    """Returns the name of the guarantee that sets the failover deadline for this kind of run."""
-    return "convergence" if run.lease is None else "failover"
-
-
 def count(run: RunOp, results: Mapping[str, Result]) -> int:
     """Returns the number of failovers that were checked against a deadline, given the results by guarantee name."""
-    return 0 if why_no_deadline(run) else int(results[_guarantee(run)].stats.get("failovers", 0))
+    return 0 if why_no_deadline(run) else int(results[run.election.failover_guarantee].stats.get("failovers", 0))
 
 
-def count_observed(results: Iterable[Result]) -> int:
+def count_observed(election: ElectionKind, results: Iterable[Result]) -> int:
     """Returns the number of failovers in a run, even if no deadline was enforced for them."""
     return sum(
-        int(result.stats.get("failovers", 0)) for result in results if result.name in ("convergence", "failover")
+        int(result.stats.get("failovers", 0)) for result in results if result.name == election.failover_guarantee
     )
 
 
 def why_no_deadline(run: RunOp) -> Reason | None:
     """Returns a reason if the run has no failover deadline and so cannot check a failover, or else None."""
-    if run.lease is not None or "convergence" not in run.unchecked:
+    if run.election_model.has_deadline:
         return None
     advice = "set one with --failover-deadline, such as --failover-deadline 30s"
     return Reason(NO_DEADLINE, f"failovers of {run.cluster_under_test} cannot be checked without a deadline; {advice}")

@@ -100,14 +100,14 @@ def stats(table: Table) -> dict[str, object]:
 def write_stats(table: Table) -> dict[str, float]:
     """Returns the longest time without an acknowledged write, as entries for `Result.stats`.
 
-    Only the time between the first leader and the final shutdown counts. If the application's client took part, its
+    Only the time between the first leader and the final shutdown counts. If a routed client (`Op.via`) took part, its
     longest wait is included. The result is empty if there were no writes to measure.
     """
     if (wait := writes.longest_wait(table, first_leader_at(table) or 0, table.shutdown_at)) is None:
         return {}
     entries = {"longest_without_write_s": seconds(wait[1] - wait[0]), "without_write_from_s": seconds(wait[0])}
-    application_ns = writes.longest_wait_of_application(table)
-    return entries if application_ns is None else entries | {"application_wait_s": seconds(application_ns)}
+    routed_ns = writes.longest_routed_wait(table)
+    return entries if routed_ns is None else entries | {"application_wait_s": seconds(routed_ns)}
 
 
 def outage_stats(boot_ns: int, longest_outage: Span) -> dict[str, float]:

@@ -11,15 +11,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from functools import cache
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from onethrone.checker.deadlines.interface import Gap, GapEffect, GapRule, rules
+from onethrone.checker.deadlines.interface import Gap, GapEffect, GapRule
 from onethrone.checker.deadlines.unclear_times import why_unclear
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.intervals import Intervals, Span, union
-from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.gap_record import GapOutcome, GapRecord, GapTerm
 from onethrone.checker.model.results import Reason, format_duration, seconds
 
@@ -75,16 +74,18 @@ class _Match(NamedTuple):
         return GapTerm(self.rule.name, self.label, times.length_ns, spans, self.is_uncertainty)
 
 
-@cache
-def _rules_for(gap_type: type, effect: GapEffect) -> list[GapRule[Any]]:
-    return [rule for rule in rules() if rule.effect == effect and issubclass(gap_type, rule.applies_to)]
+@derived
+def _rules_for(table: Table, gap_type: type, effect: GapEffect) -> list[GapRule[Any]]:
+    # Sorting by name keeps the terms of a sum in the same order, wherever their rules were declared.
+    by_name = sorted(table.extensions(GapRule), key=lambda rule: rule.name)
+    return [rule for rule in by_name if rule.effect == effect and issubclass(gap_type, rule.applies_to)]
 
 
 def _matches(table: Table, gap: Gap, effect: GapEffect, is_uncertainty: bool) -> list[_Match]:
     """Returns either the allowances or the uncertainties that have this effect on a gap."""
     gap_type: type = type(gap)
     matches = []
-    for rule in _rules_for(gap_type, effect):
+    for rule in _rules_for(table.root, gap_type, effect):
         if find := rule.uncertainty if is_uncertainty else rule.allowance:
             times = find(table, gap)
             if effect != "extends":

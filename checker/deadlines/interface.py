@@ -1,40 +1,22 @@
 """Defines gaps, and the table of rules that can make them count for less. No other code may do that.
 
 To check a new deadline, subclass `Gap`, and pass the raw gaps to `checker.deadlines.comparison.compare`. To allow for
-something, add a `GapRule` to the `RULES` of one of the `MODULES`. `make reference` copies the table into the docs.
+something, add a `GapRule` to `checker.loading.GAP_RULES`, or to a plug-in's `history`.
+`make reference` copies the table into the docs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
-from functools import cache
-from importlib import import_module
-from typing import Any, ClassVar, Generic, Literal, Self, TypeVar
+from typing import ClassVar, Generic, Literal, Self, TypeVar
 
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.fact import View
 from onethrone.checker.facts.intervals import NEVER, Intervals, Span
 from onethrone.checker.facts.table import Table
+from onethrone.checker.model.extensions import HistoryExtension
 from onethrone.checker.model.results import Reason
-
-MODULES = (
-    "checker.deadlines.common",
-    "checker.deadlines.majority",
-    "checker.deadlines.leaders",
-    "checker.deadlines.writes",
-    "checker.deadlines.step_downs",
-    "checker.deadlines.members",
-    "checker.deadlines.boots",
-    "plugins.applications.checker.gaps",
-    "checker.violations.dns_outages",
-    "checker.guarantees.catch_up",
-    "checker.guarantees.service_recovery",
-    "plugins.leases.checker.gaps",
-    "plugins.kubernetes.checker.pod_restarts",
-    "checker.deadlines.replica_gaps",
-)
-"""The modules in `checker` that have `RULES`. Their order changes nothing."""
 
 GapEffect = Literal["splits", "subtracts", "extends"]
 """What the times of a rule do. They restart the timer, pause the timer, or add their length to the deadline."""
@@ -91,7 +73,7 @@ G = TypeVar("G", bound=Gap)
 
 
 @dataclass(frozen=True, kw_only=True)
-class GapRule(Generic[G]):
+class GapRule(HistoryExtension, Generic[G]):
     """One row of the table. Its functions return times in ns, and may return times outside the gap.
 
     Attributes:
@@ -118,10 +100,3 @@ class GapRule(Generic[G]):
 def instants(times: Iterable[int]) -> Intervals:
     """Returns the last nanosecond before each of these times. A split that short takes no time off either piece."""
     return Intervals((time - 1, time) for time in times)
-
-
-@cache
-def rules() -> tuple[GapRule[Any], ...]:
-    """Returns the whole table, sorted by name. Do not call this at import time, because the modules import this one."""
-    declared = [rule for module in MODULES for rule in import_module(f"onethrone.{module}").RULES]
-    return tuple(sorted(declared, key=lambda rule: rule.name))

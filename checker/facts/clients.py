@@ -26,7 +26,7 @@ from onethrone.checker.facts.intervals import FOREVER, StepFunction
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.model.op_types import check_process
+from onethrone.checker.model.op_types import check_process, client_op_names
 from onethrone.checker.model.schema import InvalidValue, RunOp
 
 OpClass = Literal["write", "conditional", "connect", "read"]
@@ -42,11 +42,6 @@ BUILT_IN: Final[Mapping[str, OpClass]] = {
 }
 FINAL_READ: Final = "read-all"
 """The op with which a run reads all values back. Writers pause in the meantime."""
-APPLICATION_WRITE: Final = "app-write"
-APPLICATION_READ: Final = "app-read"
-APPLICATION_LIST: Final = "app-list"
-OF_APPLICATIONS: Final = (APPLICATION_WRITE, APPLICATION_READ, APPLICATION_LIST)
-"""The requests to the user's applications (`plugins.applications.checker.requests`). They have no class."""
 
 WRITE_VERBS: Final = frozenset({"put", "write", "set", "add", "append", "increment", "publish", "enqueue", "upsert"})
 """The usual first words in the names of unconditional writes."""
@@ -86,7 +81,7 @@ def by_name(table: Table) -> dict[str, list[Op]]:
             raise InvalidValue(f'"server" must be a host in the run\'s ensemble, not {op.server!r}', op.index)
     for f, named in ops.items():
         if f not in BUILT_IN:
-            check_process(named[0])
+            check_process(named[0], table.run)
     return dict(ops)
 
 
@@ -103,8 +98,8 @@ def merged(parts: Iterable[list[Op]]) -> list[Op]:
 
 
 def unknown_names(table: Table) -> dict[str, int]:
-    """Counts the client ops whose name is neither built in nor custom, by that name."""
-    known = {*BUILT_IN, *OF_APPLICATIONS}
+    """Counts the client ops whose name is not built in, custom or declared by a plug-in, by that name."""
+    known = {*BUILT_IN, *client_op_names(table.run.plugins)}
     return {f: len(ops) for f, ops in by_name(table).items() if f not in known and not f.startswith(PREFIX)}
 
 

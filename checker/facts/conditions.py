@@ -274,7 +274,7 @@ class PrimaryConditions(Conditions):
         )
 
     @property
-    def lacks_candidates(self) -> bool:
+    def lacks_eligible_replicas(self) -> bool:
         """Whether the primary is offline, and the settings forbid promoting any of its replicas."""
         return self.primary in self.offline and self._replicas.issubset(self.settings.ineligible)
 
@@ -300,7 +300,7 @@ class PrimaryConditions(Conditions):
 
     def _is_failover_due(self, backed: Hosts) -> bool:
         """Returns True if the primary is offline or isolated, and one of the `backed` replicas should replace it."""
-        if self.lacks_candidates or self.lacks_coordinators:  # no state of a replica would help
+        if self.lacks_eligible_replicas or self.lacks_coordinators:  # no state of a replica would help
             return bool(backed) and not self._may_hold_lock
         eligible = self._replicas.difference(self.settings.ineligible)
         successors = backed & eligible & self.hosts("caught-up")
@@ -324,7 +324,7 @@ class PrimaryConditions(Conditions):
         if required and self.settings.synchronous:
             no_standbys = self._replicas.intersection(self.settings.ineligible)
         is_read_only = len(hosts - no_standbys) <= required or bool(required and gray) or may_hang
-        is_ruled_out = self.lacks_candidates or self.lacks_coordinators
+        is_ruled_out = self.lacks_eligible_replicas or self.lacks_coordinators
         return HealthyMajority(
             hosts, frozenset(gray), NOBODY, NOBODY, self.primary, self._deciding, is_read_only, is_ruled_out
         )
@@ -361,9 +361,9 @@ class PrimaryConditions(Conditions):
         """Returns True if `host` can reach a majority of the DCS, whose servers forward requests, or if there is no
         DCS. The servers of that majority must also reach each other.
         """
-        store = self.rules.coordinators
-        sides = (self._spread(frozenset([server]), store) for server in self._talking_with(host, store - self.stopped))
-        return not store or any(2 * len(side) > len(store) for side in sides)
+        dcs = self.rules.coordinators
+        sides = (self._spread(frozenset([server]), dcs) for server in self._talking_with(host, dcs - self.stopped))
+        return not dcs or any(2 * len(side) > len(dcs) for side in sides)
 
     def within_reach(self, hosts: Hosts) -> Hosts:
         """Returns `hosts`, plus the online members and coordinators that have a direct or indirect link to them."""
@@ -395,7 +395,7 @@ class PrimaryConditions(Conditions):
 
 
 class MarkedConditions(PrimaryConditions):
-    """The conditions of a cluster of which we only know who has the leader's label or Lease.
+    """The conditions of a cluster of which we only know who has the leader's marker (`Replication.marker`).
 
     It may need a majority of its members, or any one of its coordinators, and it may be able to promote only one
     particular replica. So a healthy majority has to satisfy all of these designs.

@@ -12,7 +12,7 @@ after                            the allowance is
 `slow`                           the delay; as for `timeout` if one of the two tries may have given up
 `stale`                          `cache_s`
 a move, from the host's return   `cache_s`, even if the name followed at once or nobody looked it up
-a replacement pod's new address  `cache_s`, which includes the cache of the cluster's DNS
+the fact `new-address`           `cache_s`, which includes the cache of the cluster's DNS
 ===============================  =======================================================================
 
 The rules:
@@ -20,7 +20,7 @@ The rules:
 1.  The deadline of a wait is extended by the time in which the wait overlaps an allowance.
 2.  This applies only if the wait involves both the host that asked and the host that it looked up. A leader steps down
     on its own, so the step-down deadline is never extended.
-3.  With a lease, the length of the fault is added to the allowance, because clients of a lock service back off.
+3.  If the contenders back off (`ElectionModel.dns_backoff_ns`), the length of the fault is added to the allowance.
 4.  The timer for a host's boot deadline pauses while the host gets wrong answers, and during their allowance.
 
 Example: the deadline is 11 s, and n3's resolver is silent until 20 s. With glibc, all three must converge by 41 s.
@@ -75,6 +75,8 @@ class DnsFaultTime(NamedTuple):
     over: int
     is_cached: bool = False
     """Whether only cached answers were wrong, after a host moved to a new address."""
+    is_guess: bool = False
+    """Whether we saw no lookups, so that the hosts may not use DNS at all. It is allowed for, but never blamed."""
 
     def concerns(self, hosts: Collection[str]) -> bool:
         """Returns True if one of these hosts got a wrong DNS answer about one of these hosts."""
@@ -98,7 +100,7 @@ class DnsFaultTime(NamedTuple):
 def fault_times(table: Table) -> list[DnsFaultTime]:
     """Returns all periods in which DNS answers were wrong, whether in the resolver or only in caches."""
     of_faults = [one for fault in table.faults for one in (*_answers(fault, table.run), *_caches(fault, table.run))]
-    return [*of_faults, *_pod_caches(table)]
+    return [*of_faults, *_caches_after_new_addresses(table)]
 
 
 def _answers(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
@@ -128,16 +130,17 @@ def _caches(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
         yield DnsFaultTime(fault, asks, moves[-1].lookups, back, back, over, is_cached=True)
 
 
-def _pod_caches(table: Table) -> Iterator[DnsFaultTime]:
-    """Yields the periods in which caches may still hold the address of a pod that was replaced.
+def _caches_after_new_addresses(table: Table) -> Iterator[DnsFaultTime]:
+    """Yields the periods in which caches may still hold the old address of a host that its supervisor replaced.
 
-    Each belongs to the latest fault, which deleted the pod or made an operator delete it.
+    Each belongs to the latest fault, which must have caused the replacement.
     """
-    for op in (op for op in table.ops("kubelet") if op.value.event == "replaced"):
-        if earlier := [fault for fault in table.faults if fault.ops[0].time <= op.time]:
-            asks = {asker: [op.value.host] for asker in table.run.ensemble if asker != op.value.host}
-            over = op.latest + round(table.run.lookup_times.cache_s * 1e9)
-            yield DnsFaultTime(earlier[-1], asks, None, op.time, op.time, over, is_cached=True)
+    for fact, extent in table.rows("new-address"):
+        asks = {asker: [fact.host] for asker in table.run.ensemble if asker != fact.host}
+        for since, until in extent.may:
+            if earlier := [fault for fault in table.faults if fault.ops[0].time <= since]:
+                over = until - 1 + round(table.run.lookup_times.cache_s * 1e9)
+                yield DnsFaultTime(earlier[-1], asks, None, since, since, over, is_cached=True, is_guess=True)
 
 
 @derived
@@ -159,8 +162,7 @@ def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list
     during = [one for one in fault_times(table.root) if one.since <= until and one.over >= since]
     by_fault: dict[str, dict[str, Any]] = {}
     for one in sorted(during, key=lambda one: (one.is_cached, -one.until)):
-        # We see no lookups in pods, whose peers may not use DNS at all. So a cache is allowed for, but never blamed.
-        if one.concerns(hosts) and not table.run.kubernetes:
+        if one.concerns(hosts) and not one.is_guess:
             by_fault.setdefault(one.fault.name, one.fields(hosts))
     return list(by_fault.values())
 

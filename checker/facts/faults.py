@@ -189,8 +189,8 @@ class RecordedFault:
         if self._run.replication and self.value.process == self._run.replication.agent:
             facts = {fact._replace(kind="paused") if fact.kind == "program" else fact for fact in facts}
         if value.runs_ordinarily:
-            store = self._run.voters if self._run.lease else []  # a lock service may expire leases by its wall clock
-            facts = {fact for fact in facts if fact.kind != "clock" or fact.host in store}
+            readers = self._run.election_model.clock_readers
+            facts = {fact for fact in facts if fact.kind != "clock" or fact.host in readers}
         return frozenset(filter(self._had_effect, facts))
 
     @cached_property

@@ -9,7 +9,9 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
+from onethrone import _old_files
 from onethrone.checker.history import Op
+from onethrone.checker.model.extensions import add_plugin
 from onethrone.checker.model.schema import CpuUse, CpuWait, End, InvalidValue, Reconfigure, RunOp
 
 
@@ -28,7 +30,7 @@ class HistoryRecord:
     def __init__(self, first: Op, parse_value: Callable[[Op, RunOp | None], bool]) -> None:
         self._parse_value = parse_value
         self.events: list[Op] = []
-        """The ops of hosts, nemesis and controller that `checker.model.schema` has a type for, other than `run`."""
+        """The ops of hosts, nemesis and controller that have a typed value, other than `run`."""
         self.cpu_reports: list[Op] = []
         """The ops `cpu-wait` and `cpu-use`, sorted by time. They change no fact, so they are not among `events`."""
         self.longest_cpu_report_ns = 0
@@ -50,6 +52,7 @@ class HistoryRecord:
         except InvalidValue as error:
             raise InvalidValue(str(error), first.index) from None
         self.run: RunOp = self.first.value
+        self._infers_plugins = first.value.get("plugins") is None
 
     def __len__(self) -> int:
         return 1 + len(self.events) + len(self.cpu_reports) + len(self.remarks) + len(self.clients)
@@ -86,6 +89,9 @@ class HistoryRecord:
                     )
                 if type(op.process) is int:
                     self.clients.append(op)
+                    if op.via and self._infers_plugins:
+                        add_plugin(self.run, _old_files.PLUGIN_OF_ROUTED_CLIENT)
+                        self._infers_plugins = False
                 else:
                     self._add(replace(op))
             except InvalidValue as error:

@@ -228,7 +228,7 @@ def crashes(table: Table) -> Rows:
     for fact, (_, absent, _) in table.rows("absent"):
         stopped, down = (table.when(kind, of=fact.host).sure for kind in ("stopped", "down"))
         ran_at = stopped.spans[0][1] if -FOREVER in stopped else -FOREVER  # before its first start, it has not crashed
-        ours = union(explained[fact.host]) | _with_kubelet(table, fact.host)
+        ours = union(explained[fact.host]) | table.when("supervised-stop", of=fact.host).may
         # A crash may begin before the server has certainly stopped: an exit has a clock error, and a restart may show
         # only in its `started`. As an ordinary absence, that time would restart a deadline's timer.
         early = [
@@ -242,11 +242,6 @@ def crashes(table: Table) -> Rows:
             for _, until in absent.overlapping(since, since + 1)
         ]
         yield Fact("crashed", fact.host), Extent.exactly(Intervals(spans))
-
-
-def _with_kubelet(table: Table, host: str) -> Intervals:
-    """Returns the times at which the kubelet was stopping a host's container, or had yet to restart it."""
-    return table.when("stopping", "restarting", of=host).may if table.run.kubernetes else Intervals()
 
 
 def _our_stops(table: Table, host: str, during: Intervals) -> Intervals:

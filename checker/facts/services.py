@@ -10,8 +10,8 @@ The rules:
 1.  While a service is down, and for one failover deadline afterward, the waits and exits of its users are uncertain.
 2.  The same holds while a fault affects the service, or a user's link to it. We do not know how much a user needs the
     service, so even a verified fault leaves the result open. Coordinators are the exception, because the meaning of a
-    fault on a coordinator is known (`checker.facts.conditions`). So is that of a fault on a candidate's link
-    (`plugins.leases.checker.access`).
+    fault on a coordinator is known (`checker.facts.conditions`). So is that of a fault on the link of a contender that
+    is not a server (`ElectionModel.outside_contenders`).
 3.  A history of version 0.4 records neither users nor restarts. There, an exit affects all hosts until the end.
 4.  The headline mentions a service that is in a restart loop. If the service uses the servers and never stayed up, the
     servers were tested without their real workload, so the run is inconclusive. If there is only one such service and
@@ -56,11 +56,11 @@ def facts(table: Table) -> Rows:
 def users(table: Table, host: str) -> frozenset[str]:
     """Returns `host` and all hosts that use it, directly or indirectly.
 
-    Candidates always use their lock service, and members use their coordinators.
+    Contenders that are not servers always use the voters, and members use their coordinators.
     """
     run, found = table.run, {host}
     uses = {(op.value.host, op.value.to) for op in table.ops("connected")}
-    uses.update((candidate, voter) for candidate in run.candidates for voter in run.voters)
+    uses.update((contender, voter) for contender in run.election_model.outside_contenders for voter in run.voters)
     uses.update(
         (voter, coordinator) for voter in run.voters for coordinator in run.coordinators if coordinator in run.services
     )
@@ -74,8 +74,7 @@ def users(table: Table, host: str) -> frozenset[str]:
 
 def uncertainties(table: Table) -> Iterator[Uncertainty]:
     """Yields an uncertainty for the users of each down or faulted service, lasting one extra failover deadline."""
-    run = table.run
-    deadline_ns = run.lease.failover_deadline_ns if run.lease else run.convergence_ns
+    deadline_ns = table.run.election_model.failover_deadline_ns
     for reason, times, hosts in _failures(table):
         for since, until in Intervals((since, min(FOREVER, until + deadline_ns)) for since, until in times):
             yield Uncertainty(reason, ("exit", "wait"), since, until, hosts)
@@ -90,9 +89,10 @@ def _failures(table: Table) -> Iterator[tuple[Reason, Intervals, frozenset[str] 
     names = {host: name for host, name in names.items() if host not in table.run.coordinators}
     if not names:
         return
+    outside_contenders = table.run.election_model.outside_contenders
     for fact, extent in table.rows(*ON_HOSTS, *ON_LINKS):
         for service, user in ((fact.host, fact.peer or fact.host), (fact.peer, fact.host)):
-            if service in names and user in users(table, service) and user not in table.run.candidates:
+            if service in names and user in users(table, service) and user not in outside_contenders:
                 reason = Reason("service-faulted", f"a fault had hit the service {names[service]} or a link to it")
                 yield reason, extent.may, users(table, user)
 

@@ -71,8 +71,7 @@ def small_sum(faults: Collection[RecordedFault], run: RunOp) -> Size | None:
     if not sizes or len(sizes) < len(faults):
         return None
     total = Size(sum(one.loss for one in sizes), sum(one.delay_s for one in sizes), sum(one.drift for one in sizes))
-    # A candidate gives up on a request long before its lease ends, whatever the lock service's own timeouts are.
-    detection_ns = min(run.detection_ns, run.lease.duration_ns // 4) if run.lease else run.detection_ns
+    detection_ns = run.election_model.detection_ns
     return total if is_small(total, detection_ns) else None
 
 

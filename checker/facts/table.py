@@ -23,15 +23,19 @@ from __future__ import annotations
 import functools
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Any, TypeVar, cast
+
+import msgspec
 
 from onethrone.checker.facts.fact import Extent, Fact, Proof, Rows, Uncertainty, View
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, StepFunction, sweep
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.history import Op
+from onethrone.checker.model.extensions import HistoryExtension
+from onethrone.checker.model.op_types import OpType
 from onethrone.checker.model.schema import End, RunOp
 
 IN_FLIGHT_S = 30
@@ -41,6 +45,8 @@ GIVE_UP_S = 10
 
 F = TypeVar("F", bound=Callable[..., Any])
 V = TypeVar("V")
+E = TypeVar("E", bound=HistoryExtension)
+S = TypeVar("S", bound=msgspec.Struct)
 
 
 def derived(function: F) -> F:
@@ -72,7 +78,15 @@ class Table:
         groups: In the run's table, the table of each group. Without groups, it holds only the run's table, under None.
     """
 
-    def __init__(self, record: HistoryRecord, run: RunOp, events: list[Op], faults: list[RecordedFault]) -> None:
+    def __init__(
+        self,
+        record: HistoryRecord,
+        run: RunOp,
+        events: list[Op],
+        faults: list[RecordedFault],
+        extensions: Sequence[HistoryExtension],
+    ) -> None:
+        self._extensions = extensions
         self.record = record
         self.run = run
         self.events = events
@@ -84,6 +98,10 @@ class Table:
         self.cache: dict[object, Any] = {}
         self._facts: dict[str, dict[Fact, Extent]] = defaultdict(dict)
         self._unions: dict[object, Extent] = {}
+
+    def extensions(self, kind: type[E]) -> list[E]:
+        """Returns the declarations of one class, such as `GapRule`: the core's, then those of the run's plug-ins."""
+        return [extension for extension in self._extensions if isinstance(extension, kind)]
 
     # ---- facts ----
 
@@ -139,6 +157,10 @@ class Table:
     def ops(self, *names: str) -> list[Op]:
         """Returns the events of the hosts and the controller that have one of these names (`f`), sorted by time."""
         return [self.events[at] for at in sorted(at for name in names for at in self._positions[name])]
+
+    def values(self, op_type: OpType[S]) -> list[tuple[Op, S]]:
+        """Returns the ops that a plug-in has declared with `op_type`, sorted by time, each with its typed value."""
+        return [(op, op.value) for op in self.ops(op_type.f)]
 
     @functools.cached_property
     def _positions(self) -> dict[str, list[int]]:

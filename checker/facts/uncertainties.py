@@ -16,7 +16,6 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.model.results import Reason
 from onethrone.checker.text.plural import plural
-from onethrone.plugins.kubernetes.checker import kubelet
 
 ALL_PROOFS: tuple[Proof, ...] = get_args(Proof)
 DISK_LIED = Reason("data-fault", "an injected disk fault lost synced data")
@@ -65,9 +64,9 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
     """Yields the uncertainties of a group: defects of the history, lost synced data, and voters that have not reported
     yet.
 
-    A wait depends on every voter and candidate, so a defect on any of them makes the waits of all hosts uncertain.
+    A wait depends on every voter and contender, so a defect on any of them makes the waits of all hosts uncertain.
     """
-    contenders = [*table.hosts("voter"), *table.hosts("undecided"), *table.run.candidates]
+    contenders = [*table.hosts("voter"), *table.hosts("undecided"), *table.run.election_model.outside_contenders]
     for uncertainty in defects(table.root):
         yield uncertainty
         if uncertainty.hosts is not None and uncertainty.concerns(["wait"], contenders):
@@ -112,14 +111,13 @@ def _missing_events(table: Table) -> dict[str, str]:
 
 
 def _is_shutting_down(table: Table, op: Op) -> bool:
-    """Returns True if an `unreadable` op only says that a server ignored its polls while Kubernetes was stopping it.
+    """Returns True if an `unreadable` op only says that a server ignored its polls while it was being stopped.
 
     A server may use its whole grace period for that. MongoDB, for example, refuses new connections for 15 s.
     """
     if not (isinstance(op.value, dict) and str(op.value.get("why")).startswith(SILENT_POLL)):
         return False
-    runs = kubelet.containers(table, str(op.process))
-    return any(run.signal and run.signal.time < op.time <= run.until + kubelet.NOTICE_NS for run in runs)
+    return op.time in table.when("grace-period", of=str(op.process)).may
 
 
 def _describe_unreadable(host: str, ops: list[Op]) -> str:

@@ -35,6 +35,7 @@ from onethrone.checker.facts import clients
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
+from onethrone.checker.model.op_types import ClientOpType
 from onethrone.checker.model.schema import InvalidValue
 
 LISTED_MAX: Final = 100
@@ -101,7 +102,8 @@ class Values:
         InvalidValue: An op is malformed.
     """
 
-    def __init__(self, ops: dict[str, list[Op]]) -> None:
+    def __init__(self, table: Table) -> None:
+        ops = clients.by_name(table)
         self.tried: dict[int, Op] = {}
         self.acknowledged: dict[int, Op] = {}
         self.failed: dict[int, Op] = {}
@@ -115,9 +117,9 @@ class Values:
         self._add_creates(ops.get("create", []))
         self.commits = dict(self.acknowledged)
         self._all_tried, self._listed = as_ranges(self.tried), Intervals()
-        # An application may store its values in the same key or table as the clients.
-        application_values = (op.value for op in ops.get(clients.APPLICATION_WRITE, ()))
-        self._of_applications = as_ranges(value for value in application_values if type(value) is int)
+        # A plug-in's clients may store their values in the same key or table as ours.
+        storing = [op_type.f for op_type in table.extensions(ClientOpType) if op_type.stores_value]
+        self._of_others = as_ranges(op.value for f in storing for op in ops.get(f, ()) if type(op.value) is int)
         self._add_listings(ops.get("read-all", []))
         self._add_reads(ops.get("read", []))
         for invoke, ok, _, lacking in self.listings:
@@ -166,7 +168,7 @@ class Values:
         self.answered += 1
         later = takewhile(lambda value: self.tried[value].index > ok.index, reversed(self.tried))
         tried = self._all_tried - as_ranges(later)
-        genuine, untried = listed & tried, listed - tried - self._of_applications
+        genuine, untried = listed & tried, listed - tried - self._of_others
         for value in _numbers(genuine - self._listed):
             if self.commits.get(value, ok).index >= ok.index:
                 self.commits[value] = ok
@@ -245,7 +247,7 @@ def _parse_ranges(ok: Op) -> Intervals:
 @derived
 def of(table: Table) -> Values:
     """Returns the outcome of every write and read in the run. Raises InvalidValue if a client's op is malformed."""
-    return Values(clients.by_name(table))
+    return Values(table)
 
 
 @derived

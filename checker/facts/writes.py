@@ -177,13 +177,13 @@ def longest_wait(table: Table, since: int, until: int) -> Span | None:
     return began, began + length_ns
 
 
-def longest_wait_of_application(table: Table) -> int | None:
-    """Returns the application client's longest wait for a write to succeed, in ns, or None if it never wrote."""
-    return max((until - since for since, until in waits_of_application(table)), default=None)
+def longest_routed_wait(table: Table) -> int | None:
+    """Returns the routed client's longest wait for a write to succeed, in ns, or None if it never wrote."""
+    return max((until - since for since, until in routed_waits(table)), default=None)
 
 
-def waits_of_application(table: Table) -> list[Span]:
-    """Returns the spans from each write of the application's client until its next acknowledgment, or its last op."""
+def routed_waits(table: Table) -> list[Span]:
+    """Returns the spans from each write of the routed client until its next acknowledgment, or its last op."""
     ends, began = dict[int, int](), FOREVER
     for op in (op for op in _writes(table) if op.via):
         began = min(began, op.time)

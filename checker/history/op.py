@@ -18,7 +18,7 @@ host's clock. docs/history.md describes each `f` and its value.
                `time` - `time_error` .. `time` + `time_error`. Absent is 0.
 `server`       for a client's op: the host whose server it talked to.
 `error`        why it failed, for people.
-`via`          for an op of the application's client, in place of `server`: the proxy or coordinators that it used.
+`via`          for an op of a routed client, in place of `server`: the proxy or coordinators that it used.
 =============  ========================================================================================================
 
 `Op.more` keeps any other field, and `encode` writes it again.

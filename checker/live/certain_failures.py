@@ -7,8 +7,8 @@ could still explain:
 1.  Its type is marked `needs_whole_run`. A server that cannot start, for example, may yet start.
 2.  A fault has changed a server's data, and may be the cause. The final reads can decide that
     (`checker.violations.fault_impact`).
-3.  It is a deadline for a lease that passed so recently that work reports may still be buffered on a host.
-4.  It is so recent that Kubernetes may yet report that it was stopping a pod.
+3.  It is a deadline that passed so recently that reports may still be buffered on a host (`LiveDelays.buffer_ns`).
+4.  It is so recent that a plug-in may yet record an op that explains it (`LiveDelays.explanation_ns`).
 
 Custom guarantees are not checked, because they may rely on the end of the history.
 
@@ -22,12 +22,13 @@ from collections.abc import Iterable
 from onethrone.checker import catalog
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
+from onethrone.checker.live.recovery_conditions import (
+    delays_of,
+)
 from onethrone.checker.loading import load_record, tabulate
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import check_guarantees, gc_paused
 from onethrone.checker.violations.impact import worst_first
-from onethrone.plugins.kubernetes.checker import kubelet
-from onethrone.plugins.leases.checker.lease_stats import FOLDED_MAX_NS
 
 
 def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecord]:
@@ -42,9 +43,9 @@ def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecor
     """
     with gc_paused():
         record = load_record(ops)
-        if record.run.kubernetes:
-            known_until = max(1, known_until - kubelet.LATE_NS)
-        record.known_until = max(1, known_until - FOLDED_MAX_NS) if record.run.lease else known_until
+        delays = delays_of(record.run)
+        known_until = max(1, known_until - delays.explanation_ns)
+        record.known_until = max(1, known_until - delays.buffer_ns)
         table = tabulate(record, record.run)
         results, _ = check_guarantees(table, catalog.guarantees_of(table.run.election, table.run.plugins).values())
     violations = worst_first(list(results.values()))

@@ -15,12 +15,13 @@ from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.facts.table import Table, last_until
 from onethrone.checker.history import Op
+from onethrone.checker.live.recovery_conditions import (
+    RecoveryCondition,
+    conditions_of,
+)
 from onethrone.checker.loading import tabulate
 from onethrone.checker.model.schema import InvalidValue, RunOp, State
 from onethrone.checker.parsing import parse_value
-from onethrone.plugins.applications.checker import recovery_rules as application
-from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
-from onethrone.plugins.applications.checker.watch import ApplicationWatch
 
 IGNORED = frozenset(
     {"stored", "snapshot", "status", "complaint", "unmatched", "unreadable", "symptom", "toggle", "end"}
@@ -54,7 +55,7 @@ class LiveTable:
         tried_at: Maps each server to the time of the latest attempt to write to it.
         written_through: Maps each server to the time of the latest write that it acknowledged.
         before_faults: Which members forwarded writes before the first fault, or None until that fault.
-        applications: Follows the requests of the user's applications and of the automatic client.
+        conditions: What the run's plug-ins add to its waits.
         failed_starts: Maps each server that has exited by itself, and has had no role since, to those exits.
         alarms: How often a server exited by itself, or led an epoch that is not newer than that of another leader.
     """
@@ -67,7 +68,7 @@ class LiveTable:
         self.tried_at: dict[str | None, int] = {}
         self.written_through: dict[str | None, int] = {}
         self.before_faults: writes.BeforeFaults | None = None
-        self.applications: dict[TestedApplication, ApplicationWatch] = {}
+        self.conditions: list[RecoveryCondition] = []
         self.failed_starts: dict[str, FailedStarts] = {}
         self.alarms = 0
         self._newest_leaders: dict[str | None, tuple[int, str]] = {}
@@ -106,6 +107,7 @@ class LiveTable:
                 if self._record is None:
                     self._record = HistoryRecord(op, parse_value)
                     self._record.known_until = FOREVER
+                    self.conditions = conditions_of(self._record.run)
                 elif type(op.process) is int:
                     self._add_client_op(self._record, op)
                 elif op.f in ("cpu-wait", "cpu-use") and op.process != "nemesis":  # no fact changes, so keep the table
@@ -120,8 +122,8 @@ class LiveTable:
 
         Other ops are ignored, unless they show that a server without a role has not opened its port yet.
         """
-        if op.via:
-            self._add_request(record.run, op)
+        for condition in self.conditions:
+            condition.add_client_op(op)
         if restarts.found_port_closed(op) and self._lacks_role(op.server):
             record.clients.append(op)
             self._table = None
@@ -145,20 +147,6 @@ class LiveTable:
         if self._accepting and since <= self._accepting[-1][1]:
             since, _ = self._accepting.pop()
         self._accepting.append((since, until))
-
-    def _add_request(self, run: RunOp, op: Op) -> None:
-        """Passes a request or its answer to the watch of the application in `op.via`, creating the watch if needed.
-
-        It ignores an application's final list, and the reads of Onethrone's own proxy or Sentinel client.
-        """
-        if op.f in (clients.APPLICATION_WRITE, clients.APPLICATION_READ):
-            owners = [one for one in application.of_user(run) if one.via == op.via]
-        else:
-            owners = [TestedApplication(str(op.via))] if clients.class_of(op.f, run) in ("write", "connect") else []
-        for owner in owners:
-            if owner not in self.applications:
-                self.applications[owner] = ApplicationWatch(owner)
-            self.applications[owner].add(op)
 
     def _lacks_role(self, host: str | None) -> bool:
         """Returns True if a server has reported a state since it started, and that state has no role."""
@@ -237,11 +225,11 @@ class LiveTable:
             self.alarms += 1
 
     def _needs_past(self, table: Table) -> bool:
-        """Returns True if old ops must be kept, because an application is down or a restarted voter is rejoining.
+        """Returns True if old ops must be kept, because a plug-in needs them or a restarted voter is rejoining.
 
         They are also kept until the writes before the first fault have been evaluated.
         """
-        if any(watch.needs_past for watch in self.applications.values()):
+        if any(condition.needs_past for condition in self.conditions):
             return True
         if self.before_faults is None:
             return bool(self.tried_at)
@@ -256,13 +244,15 @@ class LiveTable:
         Call this only while no wait is being timed, because that wait may depend on the dropped ops.
         """
         table, record, then = self.table, self.table.record, self.table.last_time - memory_ns
-        if not any(watch.needs_past for watch in self.applications.values()):
+        if not any(condition.needs_past for condition in self.conditions):
             record.cpu_reports = [op for op in record.cpu_reports if op.time > then]
         if self._needs_past(table):
             return
         record.clients = [op for op in record.clients if not restarts.found_port_closed(op)][-1:] or record.clients[-1:]
-        if table.ops("reconfigure") or table.when("data").may or table.run.replication or table.run.kubernetes:
+        if table.ops("reconfigure") or table.when("data").may or table.run.replication:
             return  # these leave facts that depend on old reports
+        if any(condition.needs_all_events for condition in self.conditions):
+            return
         lasting = {times.fault for times in dns.fault_times(table) if times.over > then}
         faults = [fault for fault in table.faults if fault.until > then or fault in lasting]
         kept = {id(op) for fault in faults for op in fault.ops}

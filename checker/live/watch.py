@@ -34,13 +34,11 @@ Otherwise the wait ends as `DEADLINE_PASSED`. It always ends, at the latest afte
 times the longer of the failover and step-down deadlines. The allowance for DNS faults (`checker.facts.dns`) is added to
 all these times.
 
-On Kubernetes, a wait first lasts until the kubelet has restarted the pods (`plugins.kubernetes.checker.pod_startup`).
-The times above count from then.
-
 Only full recovery waits again for a convergence that an earlier wait has shown cannot come
 (`checker.live.stuck_members`).
 
-Once the cluster needs no more time, the wait continues for the applications (`plugins.applications.checker.watch`).
+Plug-ins can extend a wait at both ends (`checker.live.recovery_conditions`). The times above count from when a
+supervisor has restarted the servers. Once the cluster needs no more time, the wait continues for the plug-ins' clients.
 
 With shortened timeouts, the normal deadlines apply (`checker.conclusions.shortened_timeouts`). The cluster `is_late`
 from when a timer passes the shortened deadline until that timer stops or runs out. No fault starts or stops during that
@@ -73,11 +71,14 @@ from onethrone.checker.guarantees import availability, convergence, service_reco
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
 from onethrone.checker.live.live_table import LiveTable
+from onethrone.checker.live.recovery_conditions import (
+    PendingRestarts,
+    RecoveredCluster,
+    RecoveringClient,
+)
 from onethrone.checker.live.stuck_members import StuckMembers, has_leader
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.schema import RunOp
-from onethrone.plugins.applications.checker import recovery_rules as application
-from onethrone.plugins.applications.checker.watch import ApplicationWatch
-from onethrone.plugins.kubernetes.checker import kubelet, pod_startup, voter_counts
 
 CONVERGED: Final = "converged"
 DEADLINE_PASSED: Final = "bound"
@@ -98,8 +99,8 @@ FOLLOWED_NS: Final = 2 * replicas.POLL_NS
 """How long a replica must follow to show that it has rejoined. A diverged replica may follow for an instant."""
 IN_FLIGHT_NS: Final = 50_000_000
 """How long an acknowledgement may take to reach its client."""
-APPLICATION_POLL_NS: Final = 400_000_000
-"""How often to go through the requests of a user's application that has not recovered."""
+CLIENT_POLL_NS: Final = 400_000_000
+"""How often to go through the requests of a user's client that has not recovered."""
 LAST: Final = FOREVER - 1
 """An instant after all ops so far, whatever their clock errors."""
 
@@ -116,26 +117,16 @@ def longest_wait_ns(run: RunOp) -> float:
     return PAST_DEADLINE * run.boot_deadline_ns + 3 * longest_clock_ns(run)
 
 
-def longest_application_wait_ns(run: RunOp) -> int:
-    """Returns the upper limit on the extra time that a run waits for applications after the cluster has recovered."""
-    return 2 * application.longest_proof_ns(run)
-
-
 def _forwarding_wait_ns(run: RunOp) -> int:
     """Returns how long to wait for a write through a member, including a boot and the backoff of its writer."""
     return max(run.boot_deadline_ns, recovery.deadline_ns(run)) + forwarding.RETRY_NS
-
-
-def _names(watches: Iterable[ApplicationWatch]) -> list[str]:
-    """Returns the names of the user's applications that these watches follow."""
-    return [watch.application.via for watch in watches if not watch.application.is_automatic]
 
 
 class Watch(ABC):
     """Tells the nemesis when to stop waiting for the cluster to recover.
 
     `feed` it the ops of a run as they are recorded, starting with the `run` op, and poll `outcome`. Each kind of
-    election has a subclass: `ConvergenceWatch` for servers, and `plugins.leases.checker.watch` for a lease.
+    election has a subclass. `ConvergenceWatch` is the one for servers.
     """
 
     memory_ns = 0
@@ -144,15 +135,15 @@ class Watch(ABC):
     def __init__(self) -> None:
         self._live = LiveTable()
         self._stuck = StuckMembers(self._live)
-        self._missed_deadlines = self._stuck_pods = 0
+        self._missed_deadlines = self._plugin_alarms = 0
         self._needs_replicas = True
         """Whether a fault may follow the current wait at once, and need a replica that can be promoted."""
         self._waiting_ns: int | None = None
         """When the current wait began."""
-        self.awaited_applications: list[str] = []
-        """The user's applications that are the only reason why the current wait continues, by name."""
-        self.late_applications: list[str] = []
-        """The user's applications that missed their deadline during the wait that ended last."""
+        self.awaited_clients: list[str] = []
+        """The user's clients that are the only reason why the current wait continues, by name."""
+        self.late_clients: list[str] = []
+        """The user's clients that missed their deadline during the wait that ended last."""
 
     def feed(self, ops: Iterable[Op]) -> None:
         """Adds the next ops of the history, with unparsed values. The ops are not modified."""
@@ -161,7 +152,7 @@ class Watch(ABC):
     @property
     def alarms(self) -> int:
         """How often something has happened that may be a failure, such as a missed deadline or a second leader."""
-        return self._live.alarms + self._missed_deadlines + self._stuck_pods
+        return self._live.alarms + self._missed_deadlines + self._plugin_alarms
 
     def outcome(self, now_ns: int, needs_replicas: bool = True) -> str:
         """Returns `CONVERGED` or `DEADLINE_PASSED` if the wait is over at run time `now_ns`, or "" to keep waiting.
@@ -171,10 +162,11 @@ class Watch(ABC):
         """
         if (run := self._live.run) is None:
             return ""
-        self._stuck_pods = len(pod_startup.stuck(self._live.table, now_ns - kubelet.LATE_NS))
-        if self.awaited_pods(now_ns) or (run.kubernetes and voter_counts.is_awaited(self._live.table, now_ns)):
-            self._live.step_at = now_ns  # the step is not complete until its pods run
-            self.awaited_applications = []
+        table = self._live.table
+        self._plugin_alarms = sum(condition.count_alarms(table, now_ns) for condition in self._live.conditions)
+        if any(condition.pending_restarts(table, now_ns) for condition in self._live.conditions):
+            self._live.step_at = now_ns  # the step is not complete until its servers run
+            self.awaited_clients = []
             return ""
         self._needs_replicas = needs_replicas
         waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
@@ -190,26 +182,19 @@ class Watch(ABC):
                 outcome = ""
         self._waiting_ns = None if outcome else waiting_ns
         if outcome:
-            self._end_wait_for_applications()
+            self.awaited_clients = []
+            self.late_clients = [name for condition in self._live.conditions for name in condition.end_wait()]
             self._stuck.forget_rejoined()
-        if outcome == DEADLINE_PASSED or (outcome and self.late_applications):
+        if outcome == DEADLINE_PASSED or (outcome and self.late_clients):
             self._missed_deadlines += 1
         if outcome == CONVERGED:
             self._live.forget_past(self.memory_ns)
         return outcome
 
-    def awaited_pods(self, now_ns: int) -> list[str]:
-        """Returns the pods that the kubelet has yet to restart, except those that the run has given up on."""
-        run = self._live.run
-        return pod_startup.awaited(self._live.table, now_ns) if run and run.kubernetes else []
-
-    def _end_wait_for_applications(self) -> None:
-        """Notes which applications the wait gave up on, and prepares their watches for the next wait."""
-        watches = self._live.applications.values()
-        self.awaited_applications = []
-        self.late_applications = _names(watch for watch in watches if watch.has_just_missed)
-        for watch in watches:
-            watch.end_wait()
+    def awaited_restarts(self, now_ns: int) -> PendingRestarts | None:
+        """Returns the servers that a supervisor has yet to restart, except those that the run has given up on."""
+        pending = (condition.pending_restarts(self._live.table, now_ns) for condition in self._live.conditions)
+        return next((one for one in pending if one and one.hosts), None)
 
     def is_late(self, now_ns: int) -> bool:
         """Returns True if the cluster has missed a deadline for shortened timeouts, but not yet the normal deadline.
@@ -247,7 +232,7 @@ class Watch(ABC):
     def _awaits_services(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if full recovery has to wait for the health check of a supporting service."""
         live = self._live
-        if live.phase != "everyone" or not run.services or run.lease:
+        if live.phase != "everyone" or not run.services or run.election != AMONG_SERVERS:
             return False
         return service_recovery.is_awaited(live.table, live.joined_at, now_ns)
 
@@ -282,16 +267,16 @@ class ConvergenceWatch(Watch):
         self._lag_ns = round(lag_s * 1e9)
         self._stayed_leaderless = False
         """Whether any wait for a leader has lasted past the failover deadline."""
-        self._applications_due_at = 0
-        """When to ask again whether the applications need more time."""
+        self._clients_due_at = 0
+        """When to ask again whether the clients need more time."""
 
     def describe_deadline(self) -> str:
         """Returns a generic message that the cluster did not recover. The verdict gives the details later."""
         return "the cluster did not recover in time"
 
     def _longest_wait_ns(self, run: RunOp) -> float:
-        """Returns the maximum length of a wait, with extra time for applications and for forwarding."""
-        more_ns = float(longest_application_wait_ns(run) if self._live.applications else 0)
+        """Returns the maximum length of a wait, with extra time for clients and for forwarding."""
+        more_ns = float(sum(condition.longest_client_wait_ns for condition in self._live.conditions))
         if self._live.phase == "everyone" and self._live.written_through:
             more_ns += PAST_DEADLINE * _forwarding_wait_ns(run)
         if self._live.phase == "everyone" and run.services:
@@ -350,14 +335,14 @@ class ConvergenceWatch(Watch):
         return now_ns - max(live.step_at, role_at) >= share * self._detect_ns
 
     def _answer(self, run: RunOp, now_ns: int) -> str:
-        """Returns the outcome for the cluster once no application needs more time either, or "" to keep waiting."""
-        if now_ns < self._applications_due_at:
+        """Returns the outcome for the cluster once no client needs more time either, or "" to keep waiting."""
+        if now_ns < self._clients_due_at:
             return ""
         outcome = self._answer_for_cluster(run, now_ns)
-        awaited = self._recovering_applications(run, now_ns) if outcome else []
-        self.awaited_applications = _names(awaited)
-        if self.awaited_applications:
-            self._applications_due_at = now_ns + APPLICATION_POLL_NS
+        awaited = self._recovering_clients(now_ns) if outcome else []
+        self.awaited_clients = [client.name for client in awaited if client.belongs_to_user]
+        if self.awaited_clients:
+            self._clients_due_at = now_ns + CLIENT_POLL_NS
         return "" if awaited else outcome
 
     def _answer_for_cluster(self, run: RunOp, now_ns: int) -> str:
@@ -418,20 +403,12 @@ class ConvergenceWatch(Watch):
         is_unwritten = live.tried_at and live.written_at < self._changed_at() and has_leader(live.table.written)
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
 
-    def _recovering_applications(self, run: RunOp, now_ns: int) -> list[ApplicationWatch]:
-        """Returns the watches of the applications that have not recovered, and still have time."""
-        live, recovering = self._live, []
-        if live.before_faults is None:
+    def _recovering_clients(self, now_ns: int) -> list[RecoveringClient]:
+        live = self._live
+        if live.before_faults is None or not live.conditions:
             return []
-        for watch in live.applications.values():
-            changed_at = self._changed_at()
-            if not watch.application.is_automatic:
-                changed_at = max(changed_at, live.joined_at)  # it may have been writing to a primary that has rejoined
-            elif "availability" in run.unchecked:
-                continue
-            if watch.needs_time(live.table.written, live.accepting_writes, changed_at, now_ns):
-                recovering.append(watch)
-        return recovering
+        cluster = RecoveredCluster(live.table.written, live.accepting_writes, self._changed_at(), live.joined_at)
+        return [client for condition in live.conditions for client in condition.recovering_clients(cluster, now_ns)]
 
     def _awaits_members(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if full recovery should keep waiting for some member to accept a write.

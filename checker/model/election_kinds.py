@@ -86,6 +86,7 @@ class ElectionModel:
         clock_readers: The hosts whose wall clocks can affect the election. Other hosts use only monotonic clocks.
         dns_backoff_ns: The longest that a contender may back off after DNS lookups have failed.
         needs_epochs: Whether `unique-leader` tells the servers' leaders apart by their epochs.
+        members_fixed_by: What rules out membership changes, as it follows "a run with". None if nothing does.
     """
 
     kind: ElectionKind
@@ -97,3 +98,4 @@ class ElectionModel:
     clock_readers: tuple[str, ...] = ()
     dns_backoff_ns: int = 0
     needs_epochs: bool = False
+    members_fixed_by: str | None = None

@@ -4,6 +4,7 @@ A plug-in's loader returns a flat list. Each item's class says what it adds:
 
     RunKeys            keys of the `run` op, and through them the election model (this module)
     OpType             an op, with the type of its value (`checker.model.op_types`)
+    ClientOpType       an op of the plug-in's own clients (`checker.model.op_types`)
     FactSource         facts for the table (`checker.facts.sources`)
     UncertaintySource  times at which a proof cannot be trusted (`checker.facts.sources`)
     GapRule            a rule that makes a gap count for less (`checker.deadlines.interface`)
@@ -82,10 +83,16 @@ def parse_run(value: Any) -> RunOp:
     plugins = tuple(sorted({*msgspec.convert(fields, _Named).plugins, *_old_files.plugins_of_run(fields)}))
     require(plugins)
     declared = extensions_of(plugins, RunKeys)
-    run = msgspec.convert(fields, RunOp)
+    run = msgspec.convert(_old_files.with_marker_fields(fields), RunOp)
     run.plugins = plugins
     run.parts = Parts(*(msgspec.convert(fields, keys.part_type) for keys in declared))
     return run
+
+
+def add_plugin(run: RunOp, name: str) -> None:
+    """Adds a plug-in that only a later op of an older history shows a need for. Raises PluginError if it is missing."""
+    require([name])
+    run.plugins = tuple(sorted({*run.plugins, name}))
 
 
 class _Named(msgspec.Struct):

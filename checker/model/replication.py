@@ -59,10 +59,10 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """The setting that reduces lost writes, such as "synchronous_mode_strict". Only used in messages."""
     fencing_setting: str = ""
     """The setting that shortens the time with two primaries, such as "watchdog". Only used in messages."""
-    leader_label: str = ""
-    """The pod label that marks the primary, if nothing else is known about the cluster. Only Onethrone sets this."""
-    leader_lease: str = ""
-    """The Lease that the primary holds, if nothing else is known about the cluster. Only Onethrone sets this."""
+    marker_type: str = ""
+    """What marks the primary, such as "label", if nothing else is known about the cluster. Only Onethrone sets this."""
+    marker_name: str = ""
+    """The name of that marker, such as "role=primary". Only Onethrone sets this."""
 
     @property
     def ineligible_name(self) -> str:
@@ -72,9 +72,7 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     @property
     def marker(self) -> str | None:
         """A phrase such as "the label role=primary", or None if the servers report their own roles."""
-        if self.leader_label:
-            return f"the label {self.leader_label}"
-        return f"the Lease {self.leader_lease}" if self.leader_lease else None
+        return f"the {self.marker_type} {self.marker_name}" if self.marker_name else None
 
     @property
     def write_grace_s(self) -> float:

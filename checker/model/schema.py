@@ -68,21 +68,20 @@ class InvalidValue(Exception):
 
 
 class ServerEntry(msgspec.Struct):
-    """One host of the cluster. Participants vote. ZooKeeper's observers and the candidates for a lease do not."""
+    """One host of the cluster. Participants vote. The other roles do not."""
 
     sid: int
     role: Literal["participant", "observer", "candidate", "spare", "service"] = "participant"
-    """The role at the start. A spare does not run until a membership change adds it (`checker.model.membership`)."""
+    """The role at the start. A spare does not run until a membership change adds it (`checker.model.membership`).
+
+    A candidate competes in an election that a plug-in defines (`ElectionModel.outside_contenders`).
+    """
     system: str = ""
     """The server's system, in a cluster that mixes several."""
-    uses: list[str] | None = None
-    """For a candidate, the lock service's servers whose addresses it knows. None means all of them."""
     name: str = ""
     """For a service, its readable name."""
     used_by: list[str] | None = None
     """For a service, the hosts that depend on it. None means all servers."""
-    logged: bool = True
-    """False for a server in an imported history that has no log, and is only mentioned by other servers."""
     delay_s: Seconds = 0.0
     """For a delayed replica, how long it waits before it applies a write."""
     address: str | None = None
@@ -153,6 +152,7 @@ class FastDeadlines(msgspec.Struct, frozen=True):
     convergence_s: Seconds
     stepping_down_s: Seconds
     failover_deadline_s: Seconds | None = msgspec.field(default=None, name="takeover_s")
+    """The deadline of an election that a plug-in defines, if the run has one."""
 
     @property
     def shortest_s(self) -> float:
@@ -271,7 +271,7 @@ class RunOp(msgspec.Struct):
     inferred: dict[str, str] = {}
     """Maps each thing that the harness only guessed to the setting that would confirm it, such as 'proxy = "lb:5000"'.
 
-    A finding that depends on a guess is a warning. The key "via" stands for the proxy of the application's client, and
+    A finding that depends on a guess is a warning. The key "via" stands for the proxy of the routed client, and
     "replicas_required" for that field of `replication`. The key "deadline" stands for the failover deadline.
     """
     leader_reads: bool = False
@@ -645,13 +645,13 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     granted: Granted | None = None
     assumed: bool | None = None
     stale_label: bool | None = None
-    """Whether the server's pod still has the leader's label, although another pod has gained that label since."""
+    """Whether the server still has the leader's marker (`Replication.marker`), although another has gained it since."""
     epoch_inferred: bool | None = None
     """Whether the leader did not state its epoch. `epoch`, if it is set, then comes from an earlier report."""
     seen_epoch: Count | None = None
     """An epoch higher than `epoch` that the same process has already been in."""
     restarts_epochs: bool | None = msgspec.field(default=None, name="recounted")
-    """In an imported history: the leaders before this one may belong to another cluster, or to an earlier one."""
+    """Without `faults_known`: the leaders before this one may belong to another cluster, or to an earlier one."""
     reason: Any = None
     """What the server logged about this transition. Only used in messages."""
 
@@ -958,12 +958,6 @@ class HealthOp(msgspec.Struct, frozen=True, omit_defaults=True):
             return f"did not finish ({self.output})"
         printed = f'printed "{self.output}"' if self.output else "printed nothing"
         return f"exited with code {self.code} and {printed}"
-
-
-class VotersOp(msgspec.Struct):
-    """The value of `voters`: a server on Kubernetes has logged that the cluster now has this many voters."""
-
-    count: Count
 
 
 class ConnectedOp(msgspec.Struct):

@@ -138,9 +138,9 @@ class RunPath(NamedPath):
         if path.suffix == files.PACK_SUFFIX and path.is_file():
             path = _unpacked(path)
         if self._needs_faults and os.path.isdir(path):
-            from onethrone.harness.results.run_op import refuse_imported
+            from onethrone.harness.results.run_op import require_known_faults
 
-            refuse_imported(path)
+            require_known_faults(path)
         return path
 
 

@@ -18,7 +18,6 @@ from typing import Any
 from onethrone.checker.analysis import failover_cost, run_stats
 from onethrone.checker.conclusions import scenarios
 from onethrone.checker.conclusions.summary import Untestable
-from onethrone.checker.facts.clients import OF_APPLICATIONS
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import FILE_NAMES, Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
@@ -73,6 +72,7 @@ from onethrone.harness.report.violations import (
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.applications.checker.ops import OF_APPLICATIONS
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from onethrone.plugins.applications.report.events import worst_outage
 from onethrone.plugins.applications.report.section import ApplicationLanes, application_views

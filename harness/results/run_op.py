@@ -161,6 +161,9 @@ def _specs_by_deadline(profile: Profile) -> dict[str, GuaranteeSpec]:
 def _recorded_replication(replication: Replication) -> dict[str, Any]:
     """Returns the replication settings under the keys that the history uses."""
     fields: dict[str, Any] = msgspec.to_builtins(RecordedReplication(**msgspec.structs.asdict(replication)))
+    if key := _old_files.MARKER_KEYS.get(replication.marker_type):
+        del fields["marker_type"]
+        fields[key] = fields.pop("marker_name", "")
     return fields
 
 
@@ -227,9 +230,9 @@ def fields_of(path: Path) -> dict[str, Any]:
     return first.value if first is not None and first.f == "run" and isinstance(first.value, dict) else {}
 
 
-def refuse_imported(folder: Path) -> None:
-    """Raises UsageError if the folder was imported from logs. For commands that need to know the exact faults."""
-    if (run := run_of(folder)) and run.imported:
+def require_known_faults(folder: Path) -> None:
+    """Raises UsageError if a run's history does not have its faults. For commands that need the exact faults."""
+    if (run := run_of(folder)) and not run.faults_known:
         raise UsageError(
             "this folder was imported from logs, so its faults are only a guess",
             where=str(folder),

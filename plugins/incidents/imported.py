@@ -92,16 +92,27 @@ class Imported(msgspec.Struct):
     """False if a leader needs no followers, like the holder of a lock."""
 
 
+class _HostKeys(msgspec.Struct, frozen=True):
+    logged: bool = True
+
+
 class ImportedRunPart(RunPart, frozen=True):
     """The keys of the `run` op that describe an imported history."""
 
     imported: Imported | None = None
+    ensemble: dict[str, _HostKeys] = msgspec.field(default_factory=dict)
 
 
 def imported_of(run: RunOp) -> Imported | None:
     """Returns where the history came from, or None if it was not made from logs."""
     part = run.parts.get(ImportedRunPart)
     return part.imported if part else None
+
+
+def hosts_without_logs(run: RunOp) -> list[str]:
+    """Returns the servers that are only mentioned in the logs of other servers."""
+    part = run.parts.get(ImportedRunPart) or ImportedRunPart()
+    return [host for host, keys in part.ensemble.items() if not keys.logged]
 
 
 EXTENSIONS = (RunKeys(ImportedRunPart),)

@@ -17,23 +17,23 @@ HERE = Path(__file__).parent
 STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
 SEEDS = {"servers": 70, "members": 15, "leases": 50, "recoveries": 40, "primaries": 60}
 PLANTED = {
-    "the failover deadline is endless": ("servers", "schema.RunOp.convergence_ns", 10**15),
-    "a leader must step down at once": ("servers", "schema.RunOp.stepping_down_ns", 0),
+    "the failover deadline is endless": ("servers", "model.schema.RunOp.convergence_ns", 10**15),
+    "a leader must step down at once": ("servers", "model.schema.RunOp.stepping_down_ns", 0),
     "no gap is too long": ("members", "deadlines.comparison.GapPiece.is_overdue", False),
     "there is no best case": ("servers", "deadlines.comparison._best_case", lambda _, piece: [piece]),
     "nothing is uncertain": ("servers", "loading.UNCERTAINTY_SOURCES", ()),
     "no host is starved": ("servers", "facts.cpu._all_delays", lambda _: []),
     "no server waits for a CPU": ("servers", "facts.cpu._waiting_share", lambda *_: 0),
     "nothing is gray": ("servers", "facts.conditions.HealthyMajority.is_gray", False),
-    "no change is decided": ("members", "membership.Membership.decide", lambda *_: []),
-    "no warning fails a run": ("recoveries", "levels.WarningPolicy.level_of_warning", lambda *_: "warning"),
+    "no change is decided": ("members", "model.membership.Membership.decide", lambda *_: []),
+    "no warning fails a run": ("recoveries", "model.levels.WarningPolicy.level_of_warning", lambda *_: "warning"),
     "every leader had a reason to fall": ("recoveries", "facts.lost_leaders.unprovoked", lambda _: []),
-    "members may recover slowly": ("recoveries", "recovery.DEADLINE_MIN_NS", 10**15),
+    "members may recover slowly": ("recoveries", "analysis.recovery.DEADLINE_MIN_NS", 10**15),
     "a server gets no time to boot": ("recoveries", "deadlines.leaders.head_starts", lambda *_: {}),
-    "no replica is delayed": ("recoveries", "schema.RunOp.delays_s", {}),
-    "there is never a split brain": ("primaries", "failover_cost.split_brains", lambda _: []),
+    "no replica is delayed": ("recoveries", "model.schema.RunOp.delays_s", {}),
+    "there is never a split brain": ("primaries", "analysis.failover_cost.split_brains", lambda _: []),
     "a primary never changes": ("primaries", "facts.replicas.takeovers", lambda _: []),
-    "a lease never expires": ("leases", "schema.LeaseTerms.duration_ns", 10**15),
+    "a lease never expires": ("leases", "plugins.leases.checker.run_part.LeaseTerms.duration_ns", 10**15),
 }
 """Changes to the checker: the histories that show each, what it replaces, and by what."""
 Answers = dict[Path, dict[str, Answer]]
@@ -123,7 +123,8 @@ def test_it_reports_violations_of_each_guarantee(answers: Answers) -> None:
 @pytest.mark.parametrize("change", PLANTED)
 def test_the_referee_notices_that(change: str, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
     histories, target, replacement = PLANTED[change]
-    monkeypatch.setattr(f"onethrone.checker.{target}", replacement)
+    package = "onethrone" if target.startswith("plugins.") else "onethrone.checker"
+    monkeypatch.setattr(f"{package}.{target}", replacement)
     assert any(disagreements(answers, histories))
 
 

@@ -11,13 +11,13 @@ import itertools
 import json
 import re
 from collections.abc import Iterator, Mapping
-from importlib import import_module
 
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.deadlines import interface as deadlines
+from onethrone.checker.loading import gap_rules
 from onethrone.checker.text.vocabulary import ZAB
+from onethrone.extension import installed
 from onethrone.harness import Option
 from onethrone.harness.cli import commands
 from onethrone.harness.plan.options import OPTIONS
@@ -147,7 +147,7 @@ def _guarantees() -> Iterator[Row]:
 
 def _gap_rules() -> Iterator[Row]:
     """The table of allowances and uncertainties, under a heading row for each type of gap."""
-    rules = [rule for module in deadlines.MODULES for rule in import_module(f"onethrone.checker.{module}").RULES]
+    rules = gap_rules(installed())
     for title in dict.fromkeys(rule.applies_to.title for rule in rules):
         yield "", "", "", f"**{title}**"
         for rule in (rule for rule in rules if rule.applies_to.title == title):

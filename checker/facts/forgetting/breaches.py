@@ -30,7 +30,7 @@ from onethrone.checker.facts.forgetting.changes import (
     forgotten_epoch,
     has_all_reports,
 )
-from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.leaderships import hosts_of, leaderships, quorum_at
 from onethrone.checker.facts.servers import is_same_process
 from onethrone.checker.facts.table import Table, derived
@@ -92,16 +92,6 @@ def breaches(table: Table) -> list[Breach]:
 def settled_at(table: Table, since: int) -> int:
     """Returns when a divergence of the servers' logs that began at `since` was certainly resolved, in ns."""
     return calm_end(table, tuple(table.hosts("voter", FOREVER - 1)), since)
-
-
-@derived
-def store_losses(table: Table) -> Intervals:
-    """Returns the times at which a lock service may have lost data, by being volatile or through a data fault."""
-    spans = list(table.when("loses-data").may)
-    for breach in breaches(table.written):
-        until = settled_at(table.written, breach.since) if breach.is_forked else breach.since + table.run.detection_ns
-        spans += [(cause.op.time, until) for cause in breach.causes]
-    return Intervals(spans)
 
 
 def may_intersect_only_in(

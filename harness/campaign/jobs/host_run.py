@@ -238,7 +238,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         if has_coverage:
             outcome.coverage = coverage.read_history(run)
             outcome.coverage.scenarios, outcome.coverage.snapshots = verdict.scenarios, verdict.snapshots
-            outcome.coverage.failovers = failovers.count_observed(verdict.results)
+            outcome.coverage.failovers = failovers.count_observed(verdict.election, verdict.results)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if not (run / "results.json").exists():

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from onethrone.checker.history import Op
+from onethrone.checker.live.recovery_conditions import PendingRestarts
 from onethrone.checker.live.watch import Watch
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness import UsageError
@@ -61,11 +62,11 @@ class RunWatch:
             self.catch_up()
             return self._watch.is_late(self._recorder.now())
 
-    def awaited_pods(self) -> list[str]:
-        """Returns the pods that the kubelet has yet to restart, except those that the run has given up on."""
+    def awaited_restarts(self) -> PendingRestarts | None:
+        """Returns the servers that a supervisor has yet to restart, except those that the run has given up on."""
         with self._lock:
             self.catch_up()
-            return self._watch.awaited_pods(self._recorder.now())
+            return self._watch.awaited_restarts(self._recorder.now())
 
     def describe_deadline(self) -> str:
         """Returns what is still wrong, for a wait that has just ended as `DEADLINE_PASSED`."""
@@ -77,14 +78,14 @@ class RunWatch:
         return self._watch.alarms
 
     @property
-    def awaited_applications(self) -> list[str]:
-        """The names of the applications that have yet to recover, if the run is waiting for nothing else."""
-        return self._watch.awaited_applications
+    def awaited_clients(self) -> list[str]:
+        """The names of the user's clients that have yet to recover, if the run is waiting for nothing else."""
+        return self._watch.awaited_clients
 
     @property
-    def late_applications(self) -> list[str]:
-        """The names of the applications that missed their deadline during the wait that ended last."""
-        return self._watch.late_applications
+    def late_clients(self) -> list[str]:
+        """The names of the user's clients that missed their deadline during the wait that ended last."""
+        return self._watch.late_clients
 
 
 class NoContenderLed(UsageError):

@@ -25,7 +25,6 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import NamedTuple
 
-from onethrone.checker.facts.clients import OF_APPLICATIONS
 from onethrone.checker.history import Op
 from onethrone.checker.text.plural import plural
 from onethrone.checker.text.vocabulary import Vocabulary
@@ -41,6 +40,7 @@ from onethrone.harness.results.timeline.timeline import (
     WorkReported,
 )
 from onethrone.harness.results.timeline.transitions import ServerTransition
+from onethrone.plugins.applications.checker.ops import OF_APPLICATIONS
 from onethrone.plugins.leases.timeline import SILENCE_NS, LeaseLeadership
 
 WINDOW_NS = 90 * 1_000_000_000

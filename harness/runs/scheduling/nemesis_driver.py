@@ -40,6 +40,7 @@ import networkx  # noqa: F401 - imported on first use, it delayed a partition by
 from onethrone.checker import catalog
 from onethrone.checker.conclusions.insufficient_testing import describe_early_stop
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
+from onethrone.checker.live.recovery_conditions import PendingRestarts
 from onethrone.checker.live.watch import DEADLINE_PASSED
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop
@@ -84,15 +85,14 @@ from onethrone.nemesis.scheduler import (
     UndoFailure,
 )
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.kubernetes.checker import kubelet
 
 LOG = logging.getLogger("onethrone.nemesis")
 
 STEPS_AT_ONCE = 6
 LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
 """A wait between two rounds is logged if it exceeds both this multiple of `detect_s` and this many seconds."""
-KUBELET_NOTICE_S = 5.0
-"""How long the run waits for the kubelet before it tells the user."""
+RESTART_NOTICE_S = 5.0
+"""How long the run waits for a supervisor before it tells the user."""
 APPLICATION_NOTICE_S = 10.0
 """Seconds of waiting only for an application after which the user is told why nothing is happening."""
 CLUSTER_NOTICE_S = 30.0
@@ -156,16 +156,16 @@ class NemesisDriver:
             end_by: The `time.monotonic` value by which the schedule should be over, even if faults have to be skipped.
             hosts_start_faults: Whether a host may start a triggered fault without asking the controller.
             always_awaits_recovery: Whether the recovery phases wait for the cluster even in a schedule with fixed
-                times, which cannot know how long the kubelet will take. Requires `watch`.
+                times, which cannot know how long a supervisor will take. Requires `watch`.
             has_lost_control: If this returns True, the schedule ends at once and its faults are undone.
             fills_time_limit: Whether the faults last until the time limit, so that a long wait displaces some. If not,
-                the time spent waiting for the kubelet is added to the limit.
+                the time spent waiting for a supervisor is added to the limit.
         """
         self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=hosts_start_faults)
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
         self._watch = watch
-        self._pods_awaited_since: dict[str, float] = {}
+        self._restarting_since: dict[str, float] = {}
         """When the wait for each pod began. It is infinite once the user has been told."""
         self._election = election
         self._objection = objection
@@ -398,19 +398,19 @@ class NemesisDriver:
         `needs_replicas`, see `Watch.outcome`.
         """
         assert self._watch is not None
-        outcome, for_applications_s, for_kubelet_s = self._await_outcome(entry, self._watch, needs_replicas)
+        outcome, for_applications_s, for_restarts_s = self._await_outcome(entry, self._watch, needs_replicas)
         if entry.begins_round or outcome == DEADLINE_PASSED:
             self._check_for_failure(entry)
         waited_s = max(0.0, time.monotonic() - due)
         exempt_s = min(waited_s, for_applications_s) if self._extends_for_applications else 0.0
         if not self._fills_time_limit:
-            exempt_s = min(waited_s, exempt_s + for_kubelet_s)
+            exempt_s = min(waited_s, exempt_s + for_restarts_s)
         self._progress.extend(exempt_s)
         if not outcome:
             return waited_s, exempt_s
         with self._lock:
             self._scheduler.on_waited(entry, outcome)
-        if late := self._watch.late_applications:
+        if late := self._watch.late_clients:
             self._progress.announce(f"{join_names(late)} did not recover in time; continuing")
         if outcome == DEADLINE_PASSED and not entry.holds:
             self._progress.log(f"{self._watch.describe_deadline()}; continuing")
@@ -426,36 +426,38 @@ class NemesisDriver:
     def _await_outcome(self, entry: TimelineEntry, watch: RunWatch, needs_replicas: bool) -> tuple[str, float, float]:
         """Waits for the cluster and applications to recover as `entry` requires, and says what takes long.
 
-        Returns (outcome, seconds spent waiting only for applications, seconds spent waiting for the kubelet). The
+        Returns (outcome, seconds spent waiting only for applications, seconds spent waiting for a supervisor). The
         outcome is "" if the wait was abandoned because the run is ending.
         """
-        for_applications_s = for_kubelet_s = 0.0
+        for_applications_s = for_restarts_s = 0.0
         announced: set[str] = set()
         polled = time.monotonic()
         began, long_s = polled, max(self._detect_s, LONG_WAIT_MIN_S) * LONG_WAIT
         if self._is_wait_needless(entry, 0.0):
             return "", 0.0, 0.0
         while self._awaits_change(entry) or not (outcome := watch.outcome(needs_replicas)):
-            awaits_kubelet = self._awaits_kubelet()
+            restarts = self._awaited_restarts()
             if polled - began > long_s:
                 self._check_for_failure(entry)
             if self._ends_within(POLL_S) or self._is_wait_needless(entry, time.monotonic() - began):
-                return "", for_applications_s, for_kubelet_s
+                return "", for_applications_s, for_restarts_s
             previous, polled = polled, time.monotonic()
             delay = None
-            if awaits_kubelet:
-                for_kubelet_s += polled - previous
-            elif awaited := watch.awaited_applications:
+            if restarts:
+                for_restarts_s += polled - previous
+            elif awaited := watch.awaited_clients:
                 for_applications_s += polled - previous
                 if for_applications_s > APPLICATION_NOTICE_S:
                     delay = _describe_wait(entry, awaited)
-            elif polled - began - for_kubelet_s - for_applications_s > max(long_s, CLUSTER_NOTICE_S):
+            elif polled - began - for_restarts_s - for_applications_s > max(long_s, CLUSTER_NOTICE_S):
                 delay = _AWAITING_CLUSTER
-            self._progress.show_delay("waiting for Kubernetes to bring a pod back" if awaits_kubelet else delay)
+            self._progress.show_delay(
+                f"waiting for {restarts.supervisor} to bring {restarts.noun} back" if restarts else delay
+            )
             if delay and delay not in announced:
                 announced.add(delay)
                 self._progress.announce(delay)
-        return outcome, for_applications_s, for_kubelet_s
+        return outcome, for_applications_s, for_restarts_s
 
     def _awaits_change(self, entry: TimelineEntry) -> bool:
         """Returns True if the entry begins a new round of faults, but must first wait for a membership change.
@@ -475,7 +477,7 @@ class NemesisDriver:
         started, deadline_s = time.monotonic(), self._rejoins.deadline_s
         running_at = started
         while (awaited := self._awaited()) and not (self._stop_if_due() or self._ends_within(POLL_S)):
-            if self._awaits_kubelet():
+            if self._awaited_restarts():
                 running_at = time.monotonic()
             elif time.monotonic() - running_at > deadline_s:
                 self._rejoins.overdue |= awaited
@@ -487,17 +489,20 @@ class NemesisDriver:
         self._rejoins.note_wait(time.monotonic() - running_at)
         return time.monotonic() - started
 
-    def _awaits_kubelet(self) -> bool:
-        """Returns True if the kubelet has yet to restart a pod. Tells the user once if that is taking long."""
-        now, pods = time.monotonic(), self._watch.awaited_pods() if self._watch else []
-        self._pods_awaited_since = {pod: self._pods_awaited_since.get(pod, now) for pod in pods}
-        if slow := [pod for pod, since in self._pods_awaited_since.items() if now - since > KUBELET_NOTICE_S]:
-            self._pods_awaited_since |= dict.fromkeys(slow, math.inf)
-            limit_s = kubelet.WAIT_MAX_NS / 1e9
+    def _awaited_restarts(self) -> PendingRestarts | None:
+        """Returns the servers that a supervisor has yet to restart. Tells the user once if that is taking long."""
+        now, restarts = time.monotonic(), self._watch.awaited_restarts() if self._watch else None
+        if restarts is None:
+            self._restarting_since = {}
+            return None
+        self._restarting_since = {host: self._restarting_since.get(host, now) for host in restarts.hosts}
+        if slow := [host for host, since in self._restarting_since.items() if now - since > RESTART_NOTICE_S]:
+            self._restarting_since |= dict.fromkeys(slow, math.inf)
+            limit_s = restarts.limit_ns / 1e9
             self._progress.announce(
-                f"waiting for Kubernetes to bring {join_names(slow)} back (can take {limit_s:.0f} s)"
+                f"waiting for {restarts.supervisor} to bring {join_names(slow)} back (can take {limit_s:.0f} s)"
             )
-        return bool(pods)
+        return restarts
 
     def _awaited(self) -> set[str]:
         """Returns the servers that must rejoin before the next fault, except those that are already overdue."""

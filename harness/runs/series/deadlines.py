@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.checker.facts.dns import allowance_ns
-from onethrone.checker.live.watch import PAST_DEADLINE, longest_application_wait_ns, longest_wait_ns
+from onethrone.checker.live.recovery_conditions import delays_of
+from onethrone.checker.live.watch import PAST_DEADLINE, longest_wait_ns
 from onethrone.checker.model.schema import BOOT_S
 from onethrone.harness.plan.options import START_S
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_of
-from onethrone.plugins.kubernetes.checker import kubelet
 
 BOOT_STEPS = 3
 """The steps of a boot, each with its own timeout: starting the servers, `init`, and the first election."""
@@ -122,16 +122,11 @@ class PhaseTimer:
 def _extra_wait_s(history: Path) -> float:
     """Returns the extra seconds that a run's schedule may spend waiting for the cluster.
 
-    This covers slow restarts, recovery from DNS faults, applications, and the wait that proves a missed deadline. That
+    This covers slow restarts, recovery from DNS faults, plug-ins, and the wait that proves a missed deadline. That
     wait can be much longer than the schedule of a short run, or of a run with shortened timeouts.
     """
     if (run := run_of(history)) is None:
         return 0.0
     hold_s = allowance_ns(None, run.lookup_times) / 1e9
     hold_s += 2 * PAST_DEADLINE * max(0.0, run.boot_ns / 1e9 - BOOT_S)  # one restart in each recovery phase
-    if run.kubernetes:
-        hold_s += 3 * kubelet.WAIT_MAX_NS / 1e9  # it takes several restarts to prove that a pod cannot start
-    if run.applications:
-        hold_s += 2 * longest_application_wait_ns(run) / 1e9  # the recovery phases may have no step between them
-    lease_wait_s = 3 * PAST_DEADLINE * run.lease.failover_deadline_s if run.lease else 0.0
-    return hold_s + longest_wait_ns(run) / 1e9 + lease_wait_s
+    return hold_s + (longest_wait_ns(run) + delays_of(run).extra_wait_ns) / 1e9

@@ -337,7 +337,7 @@ def _check_slow_reconnects(table: Table, findings: Findings, advice_on_guess: st
     the default advice unless it is empty.
     """
     leader, label = table.run.words.leader, "in which the application could not write"
-    for since, until in writes.waits_of_application(table):
+    for since, until in writes.routed_waits(table):
         if until - since <= min(writes.GAP_NS, table.run.convergence_ns):  # there is one span for each write
             continue
         waits = compare(table, [SlowProxyGap(frozenset(), since, until, table.run.convergence_ns, label=label)])

@@ -2,7 +2,24 @@
 
 from __future__ import annotations
 
+from onethrone.checker.live.recovery_conditions import (
+    RecoveryRule,
+)
 from onethrone.checker.model.extensions import HistoryExtension, RunKeys
+from onethrone.checker.model.op_types import ClientOpType
+from onethrone.plugins.applications.checker import gaps, watch
+from onethrone.plugins.applications.checker.ops import (
+    APPLICATION_LIST,
+    APPLICATION_READ,
+    APPLICATION_WRITE,
+)
 from onethrone.plugins.applications.checker.run_part import ApplicationsRunPart
 
-EXTENSIONS: tuple[HistoryExtension, ...] = (RunKeys(ApplicationsRunPart),)
+EXTENSIONS: tuple[HistoryExtension, ...] = (
+    RunKeys(ApplicationsRunPart),
+    ClientOpType(APPLICATION_WRITE, stores_value=True),
+    ClientOpType(APPLICATION_READ),
+    ClientOpType(APPLICATION_LIST),
+    *gaps.RULES,
+    RecoveryRule(watch.ApplicationsCondition),
+)

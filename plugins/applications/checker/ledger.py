@@ -18,7 +18,6 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
-from onethrone.checker.facts import clients
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.facts.intervals import ALWAYS, NEVER, Intervals, union
 from onethrone.checker.facts.table import Table, derived
@@ -27,6 +26,9 @@ from onethrone.checker.model.ledger import Account, Write
 from onethrone.checker.violations import client_writes
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
+from onethrone.plugins.applications.checker.ops import (
+    APPLICATION_WRITE,
+)
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
 from onethrone.plugins.applications.checker.requests import FinalList
 
@@ -48,7 +50,7 @@ def account(table: Table, name: str) -> Account:
     writes = [
         Write(one.invoke.value, one.invoke, one.answer or one.invoke, "unverified", is_acknowledged=one.is_ok)
         for one in applications.requests(table, name)
-        if one.invoke.f == clients.APPLICATION_WRITE and (one.is_ok or one.invoke.value in repeats)
+        if one.invoke.f == APPLICATION_WRITE and (one.is_ok or one.invoke.value in repeats)
     ]
     if listed is not None:
         is_complete = not _looks_paged(table, [write for write in writes if write.is_acknowledged], listed)

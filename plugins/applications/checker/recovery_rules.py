@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple, get_args
 
-from onethrone.checker.facts import clients, services, writes
+from onethrone.checker.facts import services, writes
 from onethrone.checker.facts.conditions import HealthyMajority, certain_majority, leaders
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS, Extent, View
 from onethrone.checker.facts.faults import RecordedFault
@@ -25,6 +25,9 @@ from onethrone.checker.history import Op
 from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.applications.checker import outages
 from onethrone.plugins.applications.checker import requests as applications
+from onethrone.plugins.applications.checker.ops import (
+    OF_APPLICATIONS,
+)
 from onethrone.plugins.applications.checker.outages import Outage
 
 DEADLINE_MIN_NS: Final = 60_000_000_000
@@ -63,7 +66,7 @@ def of_user(run: RunOp) -> list[TestedApplication]:
 @derived
 def automatic_client(table: Table) -> TestedApplication | None:
     """Returns Onethrone's own client that goes through a proxy or the Sentinels, or None if it sent no request."""
-    vias = (op.via for op in table.record.clients if op.via and op.f not in clients.OF_APPLICATIONS)
+    vias = (op.via for op in table.record.clients if op.via and op.f not in OF_APPLICATIONS)
     return next((TestedApplication(via) for via in vias), None)
 
 

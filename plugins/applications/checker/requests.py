@@ -19,12 +19,12 @@ from typing import Final, NamedTuple
 import msgspec
 
 from onethrone.checker.facts import clients
-from onethrone.checker.facts.clients import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.facts.writes import Attempt, paired
 from onethrone.checker.history import Op
 from onethrone.checker.model.schema import InvalidValue
+from onethrone.plugins.applications.checker.ops import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE
 
 FIRST_PROCESS: Final = 2_000_000
 """The process number of the first request to an application. Built-in and custom clients have lower numbers."""

@@ -24,13 +24,25 @@ from typing import Final
 
 from onethrone.checker.deadlines.comparison import GapComparison, compare
 from onethrone.checker.deadlines.interface import Gap
+from onethrone.checker.facts import clients
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
 from onethrone.checker.history import Op
+from onethrone.checker.live.recovery_conditions import (
+    LiveDelays,
+    RecoveredCluster,
+    RecoveringClient,
+    RecoveryCondition,
+)
+from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.applications.checker import outages
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker.gaps import ProxyGap, ReconnectGap, RecoveryGap
+from onethrone.plugins.applications.checker.ops import (
+    APPLICATION_READ,
+    APPLICATION_WRITE,
+)
 from onethrone.plugins.applications.checker.outages import NormalBehavior, Outage
 from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
 
@@ -145,6 +157,65 @@ class ApplicationWatch:
             self._missed_at, self.has_just_missed = now_ns, True
             return False
         return True
+
+
+class ApplicationsCondition(RecoveryCondition):
+    """Makes a run wait for the user's applications and for the automatic client."""
+
+    def __init__(self, run: RunOp) -> None:
+        self._run = run
+        self._watches: dict[TestedApplication, ApplicationWatch] = {}
+        self._longest_wait_ns = 2 * rules.longest_proof_ns(run)
+        if rules.of_user(run):
+            # The two recovery phases may have no step between them.
+            self.delays = LiveDelays(extra_wait_ns=2 * self._longest_wait_ns)
+
+    @property
+    def needs_past(self) -> bool:
+        """Whether an application is in an outage that is not yet a proven failure."""
+        return any(watch.needs_past for watch in self._watches.values())
+
+    @property
+    def longest_client_wait_ns(self) -> int:
+        """The longest wait for applications after the cluster has recovered, or 0 if none has had a request."""
+        return self._longest_wait_ns if self._watches else 0
+
+    def add_client_op(self, op: Op) -> None:
+        """Passes a request or its answer to the watch of the application in `op.via`, creating the watch if needed.
+
+        It ignores an application's final list, and the reads of Onethrone's own proxy or Sentinel client.
+        """
+        if not op.via:
+            return
+        if op.f in (APPLICATION_WRITE, APPLICATION_READ):
+            owners = [one for one in rules.of_user(self._run) if one.via == op.via]
+        else:
+            owners = [TestedApplication(op.via)] if clients.class_of(op.f, self._run) in ("write", "connect") else []
+        for owner in owners:
+            if owner not in self._watches:
+                self._watches[owner] = ApplicationWatch(owner)
+            self._watches[owner].add(op)
+
+    def recovering_clients(self, cluster: RecoveredCluster, now_ns: int) -> list[RecoveringClient]:
+        """Returns the applications that have not recovered, and still have time."""
+        recovering = []
+        for application, watch in self._watches.items():
+            changed_at = cluster.changed_at
+            if not application.is_automatic:
+                # It may have been writing to a primary that has rejoined.
+                changed_at = max(changed_at, cluster.joined_at)
+            elif "availability" in self._run.unchecked:
+                continue
+            if watch.needs_time(cluster.table, cluster.accepting_writes, changed_at, now_ns):
+                recovering.append(RecoveringClient(application.via, belongs_to_user=not application.is_automatic))
+        return recovering
+
+    def end_wait(self) -> list[str]:
+        """Prepares the watches for the next wait, and returns the user's applications that this wait gave up on."""
+        late = [one.via for one, watch in self._watches.items() if watch.has_just_missed and not one.is_automatic]
+        for watch in self._watches.values():
+            watch.end_wait()
+        return late
 
 
 def _is_at_end(table: Table) -> bool:

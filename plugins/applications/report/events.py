@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 from itertools import islice
 
-from onethrone.checker.facts.clients import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE, OF_APPLICATIONS
 from onethrone.checker.history import Op
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
@@ -17,6 +16,12 @@ from onethrone.harness.report.events.window import SLACK_NS, outage_record
 from onethrone.harness.report.formatting import in_quotes
 from onethrone.harness.report.server_logs.logs import SCANNED_LINES_MAX
 from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.applications.checker.ops import (
+    APPLICATION_LIST,
+    APPLICATION_READ,
+    APPLICATION_WRITE,
+    OF_APPLICATIONS,
+)
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 
 LATE_LOG_NS = 60_000_000_000

@@ -11,7 +11,6 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from onethrone.checker.facts.clients import APPLICATION_LIST
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import Verdict
@@ -21,6 +20,7 @@ from onethrone.harness.report.formatting import US, duration, truncate, visible
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
+from onethrone.plugins.applications.checker.ops import APPLICATION_LIST
 from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 

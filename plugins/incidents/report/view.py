@@ -19,7 +19,7 @@ from onethrone.harness.results.run_op import run_of
 from onethrone.plugins.incidents.analysis.causes import ROOTS
 from onethrone.plugins.incidents.analysis.summarize import summarize_history
 from onethrone.plugins.incidents.analysis.summary_file import FILE_NAME, Clue, Incident, Leader, LeaderGap, SymptomCount
-from onethrone.plugins.incidents.imported import Imported, ImportedClock, ImportedFile
+from onethrone.plugins.incidents.imported import Imported, ImportedClock, ImportedFile, hosts_without_logs
 from onethrone.plugins.incidents.report.wall_clock import WallClock
 from onethrone.plugins.incidents.report.wording import SIGNS, Wording, gap_bounds, gap_length, notable_gap
 
@@ -389,7 +389,7 @@ def _format_offset(ns: int | None, side_of_zero: str) -> str:
 
 def _missing_logs_text(run: RunOp, incident: Incident) -> str:
     """Returns sentences on whose logs are missing and what that leaves uncertain, or "" if there are none."""
-    hosts = [host for host, server in run.ensemble.items() if not server.logged]
+    hosts = hosts_without_logs(run)
     names = join_with_and(hosts if len(hosts) <= 5 else [*hosts[:4], plural(len(hosts) - 4, "other")])
     if len(hosts) > 1:
         sentence = f"There are no logs from servers {names}. They appear only in other servers' logs."

@@ -22,6 +22,7 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.model.results import Reason
 from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletProbe
+from onethrone.plugins.kubernetes.checker.run_part import is_on_kubernetes
 
 WAIT_MAX_NS: Final = 360 * 10**9
 """How long a run waits for one restart. The kubelet's back-off is at most 300 s."""
@@ -165,6 +166,20 @@ def facts(table: Table) -> Rows:
                 extent = Extent(sure, Intervals([(end.earliest, until)]), Intervals([(end.time, until)]))
                 yield Fact("down", host), extent
                 yield Fact("restarting", host), extent
+
+
+def supervisor_facts(table: Table) -> Rows:
+    """Yields the facts that tell the core what a supervisor did (`checker.facts.sources`). It must follow `facts`."""
+    if is_on_kubernetes(table.run):
+        for host in table.run.ensemble:
+            yield Fact("supervised-stop", host), table.when("stopping", "restarting", of=host)
+    for host in pods(table):
+        for container in containers(table, host):
+            if container.signal:
+                grace = (container.signal.time + 1, min(FOREVER, container.until + NOTICE_NS + 1))
+                yield Fact("grace-period", host), Extent(may=Intervals([grace]))
+        for op in ops_of(table, host, "replaced"):
+            yield Fact("new-address", host), Extent(may=Intervals([(op.time, op.latest + 1)]))
 
 
 def uncertainties(table: Table) -> Iterator[Uncertainty]:

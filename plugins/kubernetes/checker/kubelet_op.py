@@ -6,7 +6,8 @@ from typing import Literal
 
 import msgspec
 
-from onethrone.checker.model.schema import Stopped
+from onethrone.checker.history import Op
+from onethrone.checker.model.schema import Count, InvalidValue, RunOp, Stopped
 from onethrone.checker.model.units import Seconds
 
 KubeletEvent = Literal[
@@ -77,3 +78,15 @@ class KubeletOp(msgspec.Struct, omit_defaults=True):
             "replaced": f"{host} has a new pod on {self.node}, with the address {self.address}",
         }
         return ": ".join(filter(None, [sentences[self.event], self.reason, self.message]))
+
+
+class VotersOp(msgspec.Struct):
+    """The value of `voters`: a server on Kubernetes has logged that the cluster now has this many voters."""
+
+    count: Count
+
+
+def check_host(op: Op, value: KubeletOp, run: RunOp) -> None:
+    """Raises InvalidValue if a `kubelet` op is about an unknown host."""
+    if value.host not in (*run.ensemble, *run.services):
+        raise InvalidValue(f"{op.f!r} is about {value.host!r}, which is not in the run's ensemble")

@@ -23,19 +23,6 @@ def marker(table: Table) -> str | None:
     return table.run.replication.marker if table.run.replication else None
 
 
-def count_failovers(table: Table) -> int:
-    """Returns how often the label or Lease moved to another member while a fault affected the old leader.
-
-    Such a failover counts even if it was not required, as with two members, because it shows what the cluster can do.
-    """
-    count = 0
-    for old, _, time, _ in replicas.takeovers(table):
-        effects = [fact for fault in table.faults_at(time) if fault.started for fact in fault.effects]
-        if time < table.shutdown_at and any(old in (fact.host, fact.peer) for fact in effects):
-            count += 1
-    return count
-
-
 def may_exit(table: Table, stopped: Stopped) -> Intervals:
     """Returns when a server of an unknown system may exit on purpose, as most programs do when they lose a Lease."""
     # A program may give up by calling abort() or panic(), but never means to make an invalid memory access.
@@ -57,7 +44,7 @@ def reasons(table: Table) -> Iterator[Reason]:
     if not replicas.takeovers(table):
         advice = "If a failover takes longer than the faults lasted, set --failover-deadline"
         yield Reason("no-failover", f"{settings.marker} never moved to another pod when {leader} failed. {advice}")
-    elif settings.leader_label and not table.run.applications:
+    elif settings.marker_type == "label" and not table.run.applications:
         message = (
             f"{leader} has {settings.marker} as it did before its last failure, so the label may be stale, and does "
             "not prove that the cluster recovered; add --application to send requests to the cluster"

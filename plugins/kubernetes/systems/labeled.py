@@ -97,8 +97,8 @@ class Labeled:
             inferred={} if settings.deadline_s else {"deadline": "--failover-deadline"},
             replication=Replication(
                 settle_s=min(detect_s, SETTLE_MAX_S),
-                leader_label=settings.label,
-                leader_lease=settings.lease,
+                marker_type="label" if settings.label else "Lease",
+                marker_name=settings.label or settings.lease,
             ),
         )
 

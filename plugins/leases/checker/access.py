@@ -35,7 +35,7 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.leases.checker.candidates import lease_of
-from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS
+from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, servers_used_by
 
 GRAY_LINKS = ("degraded", "names")
 
@@ -96,7 +96,7 @@ def _able(run: RunOp, now: Conditions, store: Hosts) -> Hosts:
     """Returns the healthy candidates that use a server in `store`, and can reach all of its servers that they use."""
 
     def reaches_store(host: str) -> bool:
-        uses = run.ensemble[host].uses
+        uses = servers_used_by(run, host)
         used = store if uses is None else store.intersection(uses)
         return bool(used) and not used.union(run.services) & _peers(now, host, "drops")
 

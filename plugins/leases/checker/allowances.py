@@ -39,7 +39,6 @@ from typing import NamedTuple
 
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.fact import ON_LINKS, Extent, Fact, View
-from onethrone.checker.facts.forgetting.breaches import store_losses
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.results import Reason, seconds
@@ -47,7 +46,7 @@ from onethrone.checker.model.schema import Size
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of, link
 from onethrone.plugins.leases.checker.leaderships import leaderships
 from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, LeaseTerms
-from onethrone.plugins.leases.checker.store_failovers import unprotected
+from onethrone.plugins.leases.checker.store_failovers import store_losses, unprotected
 
 ALLOWANCES = {
     "paused": "a candidate was paused",

@@ -20,7 +20,6 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate, pairwise
 
-from onethrone.checker.facts.forgetting.breaches import store_losses
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.interface import Guarantee, ViolationType
@@ -30,7 +29,7 @@ from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, leaderships
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
-from onethrone.plugins.leases.checker.store_failovers import last_failover, may_differ_in_term
+from onethrone.plugins.leases.checker.store_failovers import last_failover, may_differ_in_term, store_losses
 
 DATA_LOST = Reason("store-lost-data", "the lock service had lost data, possibly including its latest token")
 

@@ -6,7 +6,8 @@ from typing import Annotated
 
 import msgspec
 
-from onethrone.checker.model.schema import Count
+from onethrone.checker.history import Op
+from onethrone.checker.model.schema import Count, InvalidValue, RunOp
 from onethrone.checker.model.units import SECONDS_MAX
 
 Duration = Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)]
@@ -38,3 +39,9 @@ class Want(msgspec.Struct, gc=False):
     """The value of `want`: a candidate begins to compete, at most `window_ns` before the op's time."""
 
     window_ns: Duration = 0
+
+
+def check_sender(op: Op, _value: object, run: RunOp) -> None:
+    """Raises InvalidValue if one of these ops comes from a server of the lock service."""
+    if run.ensemble[str(op.process)].role != "candidate":
+        raise InvalidValue(f"{op.process} reports {op.f!r}, but it is not a candidate in the run's ensemble")

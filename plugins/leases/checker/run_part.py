@@ -95,7 +95,6 @@ class LeaseTerms(msgspec.Struct, frozen=True, omit_defaults=True):
 
 class _HostKeys(msgspec.Struct, frozen=True):
     uses: list[str] | None = None
-    """For a candidate, the lock service's servers whose addresses it knows. None means all of them."""
 
 
 class LeaseRunPart(RunPart, frozen=True):
@@ -126,6 +125,7 @@ class LeaseRunPart(RunPart, frozen=True):
             detection_ns=min(run.detection_ns, self.lease.duration_ns // 4),
             clock_readers=tuple(run.voters),  # a lock service may expire leases by its wall clock
             dns_backoff_ns=BACKOFF_MAX_NS,
+            members_fixed_by="a lease",
         )
 
     def at_fast_deadlines(self, fast: FastDeadlines) -> Self:
@@ -150,10 +150,9 @@ def candidates_of(run: RunOp) -> list[str]:
     return sorted((host for host, entry in run.ensemble.items() if entry.role == "candidate"), key=run.sid)
 
 
-def servers_used_by(run: RunOp, candidate: str) -> list[str]:
-    """Returns the lock service's servers whose addresses a candidate knows."""
-    uses = _part(run).ensemble[candidate].uses
-    return run.voters if uses is None else uses
+def servers_used_by(run: RunOp, candidate: str) -> list[str] | None:
+    """Returns the lock service's servers whose addresses a candidate knows. None means all of them."""
+    return _part(run).ensemble.get(candidate, _HostKeys()).uses
 
 
 def libraries_of(run: RunOp) -> dict[str, str]:
@@ -176,6 +175,6 @@ def _check_lease(run: RunOp, lease: LeaseTerms) -> None:
         has = "participants" if voters else "no participant"
         raise InvalidValue(f"lease.store is {lease.store!r}, but the ensemble has {has}")
     for host in candidates_of(run):
-        for used in servers_used_by(run, host):
+        for used in servers_used_by(run, host) or []:
             if used not in voters:
                 raise InvalidValue(f"ensemble: {host} uses {used!r}, which is not a participant")

@@ -26,6 +26,7 @@ from __future__ import annotations
 from itertools import pairwise, permutations
 from typing import NamedTuple
 
+from onethrone.checker.facts.forgetting.breaches import breaches, settled_at
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.replicas import POLL_NS, takeovers
 from onethrone.checker.facts.table import Table, derived
@@ -115,3 +116,13 @@ def _reliance(table: Table, candidate: str, term: StoreLeadership) -> Intervals:
     answering = Intervals([(term.since - POLL_NS, term.until)]) - silent  # A poll may notice a promotion late.
     tail_ns = lease_of(table).tail_ns
     return Intervals((since, min(FOREVER, until + tail_ns)) for since, until in answering)
+
+
+@derived
+def store_losses(table: Table) -> Intervals:
+    """Returns the times at which a lock service may have lost data, by being volatile or through a data fault."""
+    spans = list(table.when("loses-data").may)
+    for breach in breaches(table.written):
+        until = settled_at(table.written, breach.since) if breach.is_forked else breach.since + table.run.detection_ns
+        spans += [(cause.op.time, until) for cause in breach.causes]
+    return Intervals(spans)

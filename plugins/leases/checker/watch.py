@@ -53,6 +53,10 @@ from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
 from onethrone.checker.history import Op
+from onethrone.checker.live.recovery_conditions import (
+    LiveDelays,
+    RecoveryCondition,
+)
 from onethrone.checker.live.stuck_members import missing_members
 from onethrone.checker.live.watch import (
     CONVERGED,
@@ -67,7 +71,8 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import join_with_and
 from onethrone.plugins.leases.checker.access import Access, backoffs, best_possible_access, ready_at
 from onethrone.plugins.leases.checker.candidates import lease_of
-from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS
+from onethrone.plugins.leases.checker.lease_stats import FOLDED_MAX_NS
+from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, lease_terms
 
 UNNOTICED = 1.5
 """How long to watch a holder that may have lost the lease without noticing, in leases."""
@@ -382,3 +387,12 @@ def _silent_until(fault: RecordedFault) -> float:
 def _fast_deadline_ns(table: Table) -> int:
     """Returns the failover deadline for the timeouts in use, which is the shortened deadline if there is one."""
     return (table.run.at_fast_deadlines().lease or lease_of(table)).failover_deadline_ns
+
+
+class LeaseDelays(RecoveryCondition):
+    """States how long things take with a lease. `LeaseFailoverWatch` does the waiting itself."""
+
+    def __init__(self, run: RunOp) -> None:
+        if lease := lease_terms(run):
+            wait_ns = 3 * PAST_DEADLINE * lease.failover_deadline_ns
+            self.delays = LiveDelays(buffer_ns=FOLDED_MAX_NS, extra_wait_ns=wait_ns)

@@ -34,6 +34,7 @@ from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.nemesis.fault_types.to_clients import SlowStore
 from onethrone.nemesis.faults import is_refusal
+from onethrone.plugins.leases.checker.run_part import servers_used_by
 from onethrone.plugins.leases.timeline import LeaseLeadership
 
 RENEWAL_SHARE = 0.6
@@ -279,7 +280,7 @@ class Disruptions:
     def _peers(self, host: str) -> list[str]:
         """Returns the hosts that a candidate needs: its lock servers, or else the other candidates."""
         run = self._timeline.run
-        uses = run.ensemble[host].uses if run and host in run.ensemble else None
+        uses = servers_used_by(run, host) if run and host in run.ensemble else None
         return uses or self._stores or [other for other in self._timeline.candidates if other != host]
 
     def _works(self, impact: Impact, store: str) -> bool:

@@ -9,10 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.checker.deadlines import interface
 from onethrone.checker.history import HistoryError
+from onethrone.checker.loading import gap_rules
 from onethrone.checker.model.gap_record import GapRecord, GapTerm
 from onethrone.checker.verdict import check
+from onethrone.extension import installed
 from onethrone.harness.cli.check import render
 from onethrone.harness.report.chart.gaps import gap_data
 from onethrone.harness.report.conclusion import conclusion
@@ -108,9 +109,9 @@ def test_the_sum_leads_to_the_outcome_in_random_histories(kind: str, tmp_path: P
 
 
 def test_the_table_has_every_rule_once() -> None:
-    sources = "".join(path.read_text() for path in (ROOT / "checker").rglob("*.py"))
+    sources = "".join(path.read_text() for folder in ("checker", "plugins") for path in (ROOT / folder).rglob("*.py"))
     names = sorted(set(re.findall(r'GapRule\(\s+name="([^"]+)"', sources)))
-    assert [rule.name for rule in interface.rules()] == names
+    assert sorted(rule.name for rule in gap_rules(installed())) == names
 
 
 def test_a_time_in_which_nobody_had_to_write_is_not_the_worst_gap(tmp_path: Path) -> None:

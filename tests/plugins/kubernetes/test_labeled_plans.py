@@ -29,7 +29,7 @@ def run_of(plan: Plan) -> RunOp:
 def test_the_history_has_the_label_and_a_deadline(plan: Plan, stated_s: int, deadline_s: int) -> None:
     run = run_of(plan.with_key("deadlines.convergence_s", stated_s))
     assert run.replication
-    assert (run.replication.leader_label, run.deadlines.convergence_s) == ("role=primary", deadline_s)
+    assert (run.replication.marker_name, run.deadlines.convergence_s) == ("role=primary", deadline_s)
     assert ("deadline" in run.inferred) == (not stated_s)
 
 

@@ -43,8 +43,8 @@ class Bench:
         self.refused = ""
         """The request that n1 refuses."""
         self.answer = "converged"
-        self.awaited_applications: list[str] = []
-        self.late_applications: list[str] = []
+        self.awaited_clients: list[str] = []
+        self.late_clients: list[str] = []
         self.in_force: set[tuple[str, str]] = set()
         plan = plan_of({"hosts": "lab:3", "seed": 1}, contextlib.ExitStack())[0].replace(nemesis=NemesisPlan(**nemesis))
         able = dict.fromkeys(BACKENDS, "") | dict.fromkeys(("netem", "delay-line"), "no netem here")
@@ -81,8 +81,8 @@ class Bench:
     def catch_up(self) -> None:
         pass
 
-    def awaited_pods(self) -> list[str]:
-        return []
+    def awaited_restarts(self) -> None:
+        return None
 
     def is_late(self) -> bool:
         return False

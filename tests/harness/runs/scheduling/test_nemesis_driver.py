@@ -15,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from onethrone.checker.history import Op, read
+from onethrone.checker.live.recovery_conditions import PendingRestarts
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -168,7 +169,7 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
 
     class SlowCluster:
         outcomes = iter(["", "", "", "converged"])
-        awaited_applications = late_applications = applications
+        awaited_clients = late_clients = applications
 
         def describe_deadline(self) -> str:
             return "the cluster did not recover in time"
@@ -176,8 +177,8 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
         def outcome(self, needs_replicas: bool) -> str:
             return next(self.outcomes)
 
-        def awaited_pods(self) -> list[str]:
-            return []
+        def awaited_restarts(self) -> None:
+            return None
 
         def is_late(self) -> bool:
             return False
@@ -206,8 +207,8 @@ def test_a_timed_fault_is_held_while_a_fast_run_is_late(tmp_path: Path) -> None:
     events: list[str] = []
 
     class LateCluster:
-        def awaited_pods(self) -> list[str]:
-            return []
+        def awaited_restarts(self) -> None:
+            return None
 
         def is_late(self) -> bool:
             """Three times after each step."""
@@ -481,15 +482,15 @@ def test_a_slow_pod_does_not_cost_a_default_run_its_last_scenario(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pods: list[str], fills_time_limit: bool, fault_count: int
 ) -> None:
     class SlowFirstWait:
-        awaited_applications = late_applications = ()
+        awaited_clients = late_clients = ()
         skipped_s = 0.0
 
         def outcome(self, needs_replicas: bool) -> str:
             return "converged" if self.skipped_s else ""
 
-        def awaited_pods(self) -> list[str]:
+        def awaited_restarts(self) -> PendingRestarts | None:
             self.skipped_s = 1000.0
-            return pods
+            return PendingRestarts(pods, "Kubernetes", "a pod", 360 * 10**9) if pods else None
 
         def is_late(self) -> bool:
             return False
@@ -525,7 +526,7 @@ def test_a_long_wait_replaces_the_time_left(
     shown = []
 
     class HangsForFourMinutes:
-        awaited_applications, late_applications = applications, ()
+        awaited_clients, late_clients = applications, ()
         skipped_s = 0.0
 
         def outcome(self, needs_replicas: bool) -> str:
@@ -533,8 +534,8 @@ def test_a_long_wait_replaces_the_time_left(
             self.skipped_s += 60
             return "converged" if self.skipped_s > 240 else ""
 
-        def awaited_pods(self) -> list[str]:
-            return []
+        def awaited_restarts(self) -> None:
+            return None
 
         def is_late(self) -> bool:
             return False

@@ -332,7 +332,7 @@ def test_init_containers_that_need_peers_are_awaited_after_the_partition(
     builder.fault("f4", "partition", partition("n1", "n2 n3"), 9, healed_s)
     kubelet(builder, "waiting", 20, reason=reason)
     watch.feed(builder.ops)
-    assert bool(watch.awaited_pods(now_s * 10**9)) == is_awaited
+    assert bool(watch.awaited_restarts(now_s * 10**9)) == is_awaited
 
 
 @pytest.mark.parametrize(

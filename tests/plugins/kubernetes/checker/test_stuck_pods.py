@@ -40,7 +40,8 @@ def explained(builder: HistoryBuilder, verdict: Verdict) -> str:
 def awaited(builder: HistoryBuilder, now_s: int) -> list[str]:
     watch = ConvergenceWatch(detect_s=0.2)
     watch.feed(builder.ops)
-    return watch.awaited_pods(now_s * 10**9)
+    restarts = watch.awaited_restarts(now_s * 10**9)
+    return restarts.hosts if restarts else []
 
 
 @pytest.mark.parametrize(
