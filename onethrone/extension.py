@@ -18,7 +18,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import TYPE_CHECKING, Generic, NoReturn, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Generic, NoReturn, TypeAlias, TypeVar, cast
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
@@ -107,11 +107,12 @@ def _refuse_duplicate(name: str, first: str, second: str) -> NoReturn:
 
 @dataclass(frozen=True)
 class Offer:
-    """Something that one plug-in provides for another, such as etcd's log format for `onethrone import`.
+    """Something that one plug-in provides for another, such as how to use etcd as a lock service.
 
     Attributes:
         to: The plug-in that uses it. That plug-in documents the type, and checks it. The core also takes offers:
-            values for "--guarantee" and "--workload", and names for the modules "onethrone" and "onethrone.systems".
+            "log formats", values for "--guarantee" and "--workload", and names for the modules "onethrone" and
+            "onethrone.systems".
         name: The name under which it is looked up.
         load: Imports and returns it.
     """
@@ -128,6 +129,14 @@ def offers_to(receiver: str) -> dict[str, Loader[object]]:
     """Returns the loader of everything that is offered to a plug-in, by name."""
     offers = [(plugin, Named(offer.name, offer.load)) for plugin, offer in OFFERS.installed() if offer.to == receiver]
     return {name: load for name, (_, load) in unambiguous(offers).items()}
+
+
+def offered(load: Loader[object], expected: Callable[..., T]) -> T:
+    """Loads an offer. Raises PluginError unless it is an instance of the class `expected`, which may be abstract."""
+    thing = load()
+    if not isinstance(thing, cast(type, expected)):
+        raise PluginError(f"a plug-in offers {thing!r} where a {expected.__name__} is needed. Fix or uninstall it.")
+    return cast(T, thing)
 
 
 class Parts:

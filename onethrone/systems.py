@@ -21,8 +21,11 @@ Example:
     ```
 """
 
+from typing import TYPE_CHECKING
+
 from onethrone.checker.model.schema import KnownLimit, LookupTimes, Members
 from onethrone.checker.text.vocabulary import RAFT, Vocabulary
+from onethrone.extension import offers_to
 from onethrone.harness.systems.interface import (
     CandidateTraits,
     ClientSpec,
@@ -49,16 +52,25 @@ from onethrone.harness.systems.interface import (
     Versioned,
     run_length_s,
 )
+from onethrone.harness.systems.logs.log_formats import (
+    LogFormat,
+    MessageReader,
+    Record,
+    ServerNames,
+    SupportsImport,
+    Symptom,
+    Timestamp,
+)
 from onethrone.harness.systems.logs.log_parsing import ErrorLimiter, unix_ns, without_numbers
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.reports import (
-    CandidateReport,
     GrantedEpoch,
     GroupCreated,
     HostTime,
     LogParser,
+    OpReport,
     ProcessStarted,
     ProcessStopped,
     PromotionRefused,
@@ -87,29 +99,16 @@ from onethrone.harness.workloads.interface import (
     RoutedClient,
     SocketLike,
 )
-from onethrone.plugins.attach.system import ConfiguredServers, RunningServer, SupportsAttach
-from onethrone.plugins.incidents.log_formats import (
-    LogFormat,
-    MessageReader,
-    Record,
-    ServerNames,
-    SupportsImport,
-    Symptom,
-    Timestamp,
-)
-from onethrone.plugins.pypi.pypi import PyPIArchive, fetch_release, list_releases
 
 __all__ = [
     "RAFT",
     "BurstLimits",
-    "CandidateReport",
     "CandidateTraits",
     "ClientError",
     "ClientNotStarted",
     "ClientSpec",
     "Clients",
     "Command",
-    "ConfiguredServers",
     "Connect",
     "CostlyClients",
     "DesignedExit",
@@ -135,6 +134,7 @@ __all__ = [
     "MessageReader",
     "Node",
     "OldestRelease",
+    "OpReport",
     "OperationFailed",
     "OutcomeUnknown",
     "Port",
@@ -143,14 +143,12 @@ __all__ = [
     "Profile",
     "Program",
     "PromotionRefused",
-    "PyPIArchive",
     "Reconfiguration",
     "Record",
     "RegisterClient",
     "ReportedError",
     "Role",
     "RoutedClient",
-    "RunningServer",
     "ServerAccess",
     "ServerNames",
     "ServerPort",
@@ -161,7 +159,6 @@ __all__ = [
     "StateFiles",
     "StateReport",
     "StoredState",
-    "SupportsAttach",
     "SupportsImport",
     "Symptom",
     "System",
@@ -173,11 +170,18 @@ __all__ = [
     "UnreadableLine",
     "Versioned",
     "Vocabulary",
-    "fetch_release",
-    "list_releases",
     "releases_of",
     "run_length_s",
     "service",
     "unix_ns",
     "without_numbers",
 ]
+
+
+if not TYPE_CHECKING:  # a type checker would accept any name
+
+    def __getattr__(name: str) -> object:
+        """Returns a name that a plug-in provides, such as `SupportsAttach` or `fetch_release`."""
+        if not name.startswith("_") and (load := offers_to(__name__).get(name)):
+            return load()
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -116,15 +116,15 @@ class Ensemble:
         weights: With hierarchical quorums, the weight of each host whose weight is not 1.
         bug: The name of a planted bug, which is used to test Onethrone itself. Empty for a server without one.
         found_names: The names that servers have reported for themselves at run time, by host. Log parsers fill it in.
-        is_store: Whether the cluster is the lock service for candidates on other hosts. If so, its servers must also
-            accept client connections on `Node.address`.
+        is_under_test: False if the cluster only serves the programs under test, for example as their lock service. It
+            may then have a single server, and should not limit what its clients ask for.
         owners: Maps each address that a `new-address` fault has assigned so far to its host. See `host_at`.
         spares: The hosts in `nodes` that are not members when the run starts. Only a system with
             `ServerSpec.membership` gets spare hosts. See `initial_nodes`.
         joined: For each host whose server joins during the run, the membership after it has joined. The harness fills
             this in before it requests that server's `ServerSpec` again.
         changes_members: Whether the run may make membership changes. Some systems need a setting to allow them.
-        has_remote_clients: Whether the user's application connects from another host. If so, the servers must also
+        has_remote_clients: Whether the user's programs connect from other hosts. If so, the servers must also
             accept client connections on `Node.address`.
         start_timeout_s: The start timeout that the user has set for each server, or 0 if there is none.
     """
@@ -135,7 +135,7 @@ class Ensemble:
     weights: Mapping[str, int] = field(default_factory=dict)
     bug: str = ""
     found_names: dict[str, Sequence[str]] = field(default_factory=dict, compare=False, repr=False)
-    is_store: bool = False
+    is_under_test: bool = True
     owners: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
     spares: Collection[str] = ()
     joined: dict[str, Members] = field(default_factory=dict, compare=False, repr=False)
@@ -458,6 +458,7 @@ class Profile:
             fault can target a service by name, or as one of the coordinators.
         usual_hosts: The default number of hosts, or 0 for the harness's own default.
         host_roles: The role of each host of the plan that runs something other than a server of the cluster.
+        why_no_upgrade: Why no host can be restarted with another release, even if there is a setting `version`.
         election: How the leader is chosen, with the words that messages use for it.
         plugins: The plug-ins that every run of this system uses, in addition to the one that provides the system.
         parts: The data of those plug-ins. The harness does not look inside.
@@ -493,6 +494,7 @@ class Profile:
     services: Sequence[ServerSpec] = ()
     usual_hosts: int = 0
     host_roles: Mapping[str, str] = field(default_factory=dict)
+    why_no_upgrade: str | None = None
     election: ElectionKind = AMONG_SERVERS
     plugins: Sequence[str] = ()
     parts: Parts = NO_PARTS

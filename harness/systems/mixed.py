@@ -52,15 +52,22 @@ def create(default: str, by_host: Mapping[str, str], settings: SystemSettings | 
     does not exist, or if the systems cannot share an ensemble.
     """
     systems = {host: by_host.get(host, default) for host in ensemble.nodes} or {"": default}
-    if len(set(systems.values())) > 1 and any(registry.is_lease(notation.name_in(text)) for text in systems.values()):
-        remedy = "All candidates run the same program. To choose the lock service, set `store` in the system file."
-        raise UsageError("a lease-based election cannot be mixed with another system or release", remedy=remedy)
+    if len(set(systems.values())) > 1:
+        _require_mixable(systems.values())
     if any(notation.name_in(system) != default for system in systems.values()):
         settings = settings or registry.load(default).Settings()  # the other systems have defaults of their own
     instances = {system: _create_one(system, settings, ensemble) for system in dict.fromkeys(systems.values())}
     if len(instances) == 1:
         return next(iter(instances.values()))
     return MixedSystem({host: instances[system] for host, system in systems.items()})
+
+
+def _require_mixable(systems: Iterable[str]) -> None:
+    for text in systems:
+        loader = registry.loader_of(notation.name_in(text))
+        if loader and loader.why_unmixable:
+            problem, remedy = loader.why_unmixable
+            raise UsageError(problem, remedy=remedy)
 
 
 def _create_one(text: str, settings: SystemSettings | None, ensemble: Ensemble) -> System:
@@ -172,8 +179,8 @@ def why_no_upgrade(system: System, host: str) -> str | None:
     """Returns why the host's server cannot be restarted with another release, or None if it can."""
     system = unwrapped(system)
     own = system.on(host) if isinstance(system, MixedSystem) else system
-    if own.profile().lease:
-        return "a lease-based election cannot be mixed with another release"
+    if why := own.profile().why_no_upgrade:
+        return why
     has_version = "version" in getattr(getattr(own, "Settings", None), "__struct_fields__", ())
     return None if has_version else f"{own.profile().name} has no `version` setting to select a release"
 

@@ -22,15 +22,15 @@ from pathlib import Path
 import msgspec
 
 from onethrone.declarations.systems import InstalledFile, SystemLoader, Unlisted
-from onethrone.extension import ExtensionPoint, Loader, Named, unambiguous
+from onethrone.extension import ExtensionPoint, Loader, Named, offered, offers_to, unambiguous
 from onethrone.harness import UsageError
 from onethrone.harness.systems import conformance, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
+from onethrone.harness.systems.logs.log_formats import LogFormat, LogFormatFiles, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 from onethrone.harness.systems.notation import FILES, NO_IMAGES, is_compose_file
 from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.formats import toml
-from onethrone.plugins.incidents.log_formats import LogFormat, SupportsImport
 
 SYSTEMS: ExtensionPoint[Named[type[System]] | InstalledFile] = ExtensionPoint("systems")
 SYSTEM_LOADERS: ExtensionPoint[SystemLoader[type[System]]] = ExtensionPoint("system_loaders")
@@ -156,12 +156,17 @@ def refuse_unsupported(text: str, folder: Path = Path()) -> None:
 
     `text` is a value of `--system`, which may list several systems. Relative paths in it are resolved against `folder`.
     """
-    refusals = [loader.refuse for _, loader in SYSTEM_LOADERS.installed() if loader.refuse]
     for part in text.split(","):
         name = re.sub(r"^[\w.-]+=", "", part.strip())
         if name and name not in names():
-            for refuse in refusals:
-                refuse(folder / name)
+            refuse_path(folder / name)
+
+
+def refuse_path(path: Path) -> None:
+    """Like `refuse_unsupported`, for a single file or folder."""
+    for _, loader in SYSTEM_LOADERS.installed():
+        if loader.refuse:
+            loader.refuse(path)
 
 
 def _has_key(name: str, key: str) -> bool:
@@ -324,17 +329,25 @@ def has_releases(name: str) -> bool:
         return False
 
 
-@cache
-def log_formats() -> tuple[LogFormat, ...]:
-    """Returns all log formats that `onethrone import` recognizes. Plug-ins that cannot be loaded are skipped."""
-    from onethrone.plugins.system_files.log_format import built_in  # RE2 is slow to import
+def _log_format_files() -> list[LogFormatFiles]:
+    return [offered(load, LogFormatFiles) for load in offers_to("log formats").values()]
 
+
+@cache
+def _format_of(system: type[SupportsImport]) -> LogFormat:
+    return system.log_format()  # cached, because callers compare formats by identity
+
+
+def log_formats() -> tuple[LogFormat, ...]:
+    """Returns the log formats of all installed systems. Systems that cannot be loaded are skipped."""
     formats: list[LogFormat] = []
-    for name in sorted(_classes()):
+    for name in sorted(_classes().keys() & names()):
         with contextlib.suppress(UsageError):
             if issubclass(plug_in := load(name), SupportsImport):
-                formats.append(plug_in.log_format())
-    return (*formats, *built_in().values())
+                formats.append(_format_of(plug_in))
+    for files in _log_format_files():
+        formats += files.installed()
+    return tuple(formats)
 
 
 def log_format(name: str) -> LogFormat:
@@ -342,10 +355,10 @@ def log_format(name: str) -> LogFormat:
     formats = {known.name: known for known in log_formats()}
     if name in formats:
         return formats[name]
-    if name.endswith(FILE) or is_installed_file(name):
-        from onethrone.plugins.system_files import log_format as toml_format
-
-        return toml_format.load(file_of(name) or Path(name), run_as=name if is_installed_file(name) else "")
+    if file := file_of(name):
+        for files in _log_format_files():
+            if found := files.load(file, name if is_installed_file(name) else ""):
+                return found
     if ":" in name and issubclass(plug_in := load(name), SupportsImport):
         return plug_in.log_format()
     refuse_unsupported(name)

@@ -272,19 +272,18 @@ class GroupCreated:
 
 
 @dataclass(frozen=True, slots=True)
-class CandidateReport:
-    """Something that a lease candidate did. It becomes an op (see docs/checking.md, "Leases").
+class OpReport:
+    """Something that a process did, which is recorded as an op without further interpretation.
 
     Attributes:
         at: The latest time at which it may have happened.
-        f: `act` if the candidate worked as leader, `lead` if it became leader, `want` if it began to compete for the
-            lease, `ready` if it became able or unable to take over, or `symptom` for a warning in its log.
-        fields: The op's value, such as `window_ns` and `token`.
-        process_ns: If it happened before the candidate's process exited, the `host_ns` at which that process started.
+        f: The type of the op: `symptom`, or one that a plug-in declares in its `history`.
+        fields: The op's value. If it has `window_ns`, that says how much earlier than `at` it may have happened.
+        process_ns: If it happened before the process exited, the `host_ns` at which that process started.
     """
 
     at: HostTime
-    f: Literal["act", "lead", "want", "ready", "symptom"]
+    f: str
     fields: Mapping[str, Any] = field(default_factory=dict)
     process_ns: int | None = None
 
@@ -298,7 +297,7 @@ ServerReport = (
     | UnreadableLine
     | GroupCreated
     | StoredState
-    | CandidateReport
+    | OpReport
 )
 """Anything that a `LogParser` can find in a log.  A `StoredState` must come after one process and before the next."""
 

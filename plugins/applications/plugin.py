@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
+from onethrone.extension import Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -56,9 +57,16 @@ def _activity() -> type[Activity]:
     return ApplicationActivity
 
 
+def _routed_client() -> object:
+    from onethrone.harness.workloads.interface import RoutedClient
+
+    return RoutedClient
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
+    offers=(Offer("onethrone.systems", "Application", _routed_client),),
     plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
     history=(_history,),
     checks=(_checks,),

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from onethrone.declarations.plan_keys import KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
+from onethrone.extension import Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -41,9 +43,19 @@ def _platform() -> type[Platform]:
     return AttachPlatform
 
 
+_FOR_SYSTEMS = ("ConfiguredServers", "RunningServer", "SupportsAttach")
+
+
+def _for_systems(name: str) -> object:
+    from onethrone.plugins.attach import system
+
+    return getattr(system, name)
+
+
 PLUGIN = Plugin(
     name="attach",
     summary="Tests servers that are already running.",
+    offers=(*(Offer("onethrone.systems", name, partial(_for_systems, name)) for name in _FOR_SYSTEMS),),
     platforms=(PlatformLoaders(_traits, _platform),),
     plan_keys=(PlanKey("attach", _plan_part, in_campaign=None, trust=_TRUST),),
 )

@@ -19,7 +19,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import msgspec
 
@@ -34,12 +34,12 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     GuaranteeSpec,
     Profile,
-    Program,
     ServerPort,
     ServerSpec,
     System,
 )
 from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser, StateReport
+from onethrone.harness.systems.script import Script
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.faults import FAULT_TYPES
@@ -61,15 +61,6 @@ PORTS_MAX = 16
 
 
 Response = TypeVar("Response")
-
-
-class Script(NamedTuple):
-    """A shell command to run on a host, with the files, programs and extra environment variables that it needs."""
-
-    command: str
-    files: Mapping[str, bytes]
-    programs: Sequence[Program]
-    env: Mapping[str, str]
 
 
 @dataclass(frozen=True)

@@ -19,13 +19,12 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
-from onethrone.harness.systems import notation
+from onethrone.harness.systems import notation, registry
 from onethrone.harness.util import secret_detection
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.masking import Mask
 from onethrone.plugins.compose import secrets
 from onethrone.plugins.images import tools
-from onethrone.plugins.kubernetes.systems import kubernetes_files
 
 DEADLINE_S = 60
 MEMORY_BYTES_MAX = 1 << 30
@@ -57,7 +56,7 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
 
     `path` must be absolute. `settings` are extra environment variables.
     """
-    kubernetes_files.refuse(path)
+    registry.refuse_path(path)
     for name, value in settings.items():
         if not _SETTABLE.fullmatch(name) or "\0" in value or secret_detection.suggests_secret(name, value):
             problem = (

@@ -21,6 +21,7 @@ import tomli_w
 from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.logs.log_formats import decided_by
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.util.formats.toml import Document
 from onethrone.nemesis.formatting import join_names
@@ -89,7 +90,7 @@ def missing_members(
     if file.members:
         return []
     peers = recognition.silent_peers(tier.members, logs, services)
-    if (stores := recognition.decided_by(tier.format)) and tier.format.name not in stores:  # replicas name no peer
+    if (stores := decided_by(tier.format)) and tier.format.name not in stores:  # replicas name no peer
         lookalikes = guess.started_alike(services, tier.members)
         peers += [
             name for name, log in logs.items() if not log.role and (log.format is tier.format or name in lookalikes)
@@ -127,7 +128,7 @@ def awaited_services(
         *tier.coordinators,
     ]
     may_be_store = not file.members and any(recognition.coordinates(tier.format, each) for each in formats())
-    if may_be_store or (recognition.decided_by(tier.format) and not tier.coordinators):
+    if may_be_store or (decided_by(tier.format) and not tier.coordinators):
         copies = [name for group in guess.replicas(services, tier.members) for name in group]
         names += [name for name in copies if name not in booted or logs[name].format]
     return [name for name in names if not (logs[name].role or logs[name].is_non_voter)]
@@ -321,7 +322,7 @@ def require_coordinators(
 
     The error also quotes the other services' logs, because a service in a restart loop does not count as `exited`.
     """
-    is_alone = recognition.decided_by(tier.format) and keys.assumed.no_deadlines and not keys.assumed.coordinators
+    is_alone = decided_by(tier.format) and keys.assumed.no_deadlines and not keys.assumed.coordinators
     if is_alone and (exited or len(keys.members) < guess.MEMBERS_MIN):
         problem = f"the logs show {tier}, but no service that manages its failover: {keys.assumed.no_deadlines}"
         remedy = (

@@ -1,8 +1,8 @@
 """What Onethrone needs to know about a system to test it in a Compose file, mainly how to read timeouts and ports.
 
 An image may turn any variable into any flag or file, so the Compose file does not reveal the timeouts. The running
-server does, in its log, configuration or status. The result is the table `[assumed]`. A built-in system defines
-`KNOWLEDGE` in the `compose.py` of its folder, and a catalog system has an `[in_force]` table.
+server does, in its log, configuration or status. The result is the table `[assumed]`. A system in Python offers its
+`Knowledge` to "compose" under its own name, and a system file has an `[in_force]` table.
 
 The rules:
 
@@ -14,24 +14,23 @@ The rules:
 
 from __future__ import annotations
 
-import importlib
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
+from onethrone.extension import offered, offers_to
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import oldest_releases, registry
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.workloads.interface import Clients, Connect
-from onethrone.plugins import catalog
 from onethrone.plugins.attach.system import PORTS_MAX, RunningServer
 from onethrone.plugins.images.containers import Service
-from onethrone.plugins.system_files import schema
+from onethrone.plugins.system_files import catalog, schema
 from onethrone.plugins.system_files.tables import AssumedTable, ImportsTable, SystemFile
 
 Servers = Mapping[str, RunningServer]
@@ -80,13 +79,11 @@ class Knowledge(NamedTuple):
 @cache
 def for_system(system: str) -> Knowledge:
     """Returns what Onethrone knows about the system or log format with this name, or defaults if it is unknown."""
-    folder = Path(__file__).parents[1]
-    modules = {file.parent.name: f"{file.parent.name}.compose" for file in folder.glob("*/compose.py")}
-    if system not in modules:
-        path = catalog.log_formats().get(system)
-        imports = schema.read_for_import(path).imports if path else ImportsTable()
-        return Knowledge(voter_line=imports.voter, restarts_itself=imports.restarts_itself)
-    return cast(Knowledge, importlib.import_module(f"onethrone.plugins.{modules[system]}").KNOWLEDGE)
+    if load := offers_to("compose").get(system):
+        return offered(load, Knowledge)
+    path = catalog.log_formats().get(system)
+    imports = schema.read_for_import(path).imports if path else ImportsTable()
+    return Knowledge(voter_line=imports.voter, restarts_itself=imports.restarts_itself)
 
 
 @cache

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
+from onethrone.harness.systems.logs import log_formats
 from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.reports import (
     HostTime,
@@ -34,7 +35,6 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.plugins.images.containers import Service
-from onethrone.plugins.incidents import log_formats
 from onethrone.plugins.system_files.log import WHEN_READ, PatternLogParser
 from onethrone.plugins.system_files.names import NameIndex
 

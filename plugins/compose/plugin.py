@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from onethrone.declarations.systems import SystemLoader
+from onethrone.extension import Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -30,9 +31,16 @@ def _activity() -> type[Activity]:
     return ComposeActivity
 
 
+def _published_ports() -> object:
+    from onethrone.plugins.compose.applications import PUBLISHED_PORTS
+
+    return PUBLISHED_PORTS
+
+
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
+    offers=(Offer("applications", "compose", _published_ports),),
     system_loaders=(
         SystemLoader(
             noun="Compose file",

@@ -25,19 +25,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import LogFormat, MessageReader, Record, ServerNames, decided_by
 from onethrone.harness.systems.reports import HostTime, Role, StateReport
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.compose import guess, knowledge
 from onethrone.plugins.images.containers import Service
-from onethrone.plugins.incidents.log_formats import LogFormat, MessageReader, Record, ServerNames
 
 LINES_MAX = 20_000
 """Maximum number of a service's first lines that are read."""
-
-
-def decided_by(log_format: LogFormat) -> Sequence[str]:
-    """Returns the log format names of a database's possible coordinators. Empty if its servers elect a leader."""
-    return getattr(log_format, "decided_by", ())
 
 
 def is_sharded(log_format: LogFormat) -> bool:

@@ -47,6 +47,7 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
+from onethrone.harness.systems.logs.log_formats import LogFormat, decided_by
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.timeouts import NumericSetting
 from onethrone.harness.util.formats import toml
@@ -54,17 +55,15 @@ from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.attach import system as attached
-from onethrone.plugins.catalog import descriptions
 from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.compose import guess, knowledge
 from onethrone.plugins.compose.file import Project
 from onethrone.plugins.compose.knowledge import Login
 from onethrone.plugins.compose.log import MemberLogParser, MemberNames
-from onethrone.plugins.compose.recognition import decided_by
 from onethrone.plugins.compose.specs import from_compose, startup_of
 from onethrone.plugins.images.containers import Container, Service
-from onethrone.plugins.incidents.log_formats import LogFormat
 from onethrone.plugins.system_files import guarantees, in_force, log_format, placeholders, programs, schema
+from onethrone.plugins.system_files.catalog import descriptions
 from onethrone.plugins.system_files.log import PatternLogParser
 from onethrone.plugins.system_files.system import TomlSystem, first_comment, settings_class, with_settings
 from onethrone.plugins.system_files.tables import SERVER_COMMANDS, SystemFile

@@ -9,63 +9,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
-
-import msgspec
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.logs.log_parsing import UnreadableLog, sample_line
-from onethrone.harness.systems.reports import HostTime, StateReport
 from onethrone.plugins.attach.system import WHERE, ConfiguredServers, RunningServer
 from onethrone.plugins.etcd.log import is_log_line
 from onethrone.plugins.etcd.settings import SERVER_NAMES, EtcdSettings, yaml_scalars
+from onethrone.plugins.etcd.status import VARIABLES, RunningEtcdMember, RunningEtcdSettings, Variables
 
-VARIABLES = queries.http_get("/debug/vars")
 _METRICS = queries.http_get("/metrics")
 _LEARNER = re.compile(r"^etcd_server_is_learner 1$", re.MULTILINE)
 _VERSION = re.compile(r'^etcd_server_version\{server_version="([\w.-]{1,40})"\}', re.MULTILINE)
-
-
-class RaftStatus(msgspec.Struct, frozen=True):
-    """A server's Raft state at one instant. Ids are in hex, and `lead` is "0" without a leader."""
-
-    id: str
-    term: queries.Term
-    lead: str
-    progress: dict[str, msgspec.Raw] = {}
-    """A leader has an entry for each member."""
-
-    def report(self) -> StateReport:
-        """Returns this status as a `StateReport` with the server's role, leader and term."""
-        if self.lead == "0":
-            return StateReport(HostTime(), "LOOKING")
-        leads = self.lead == self.id
-        return StateReport(HostTime(), "LEADING" if leads else "FOLLOWING", self.lead, self.term, leads)
-
-
-class Variables(msgspec.Struct, frozen=True):
-    """The parts of etcd's `/debug/vars` that we use: its command line and its Raft status."""
-
-    cmdline: tuple[str, ...]
-    raft: RaftStatus = msgspec.field(name="raft.status")
-
-
-class RunningEtcdMember(NamedTuple):
-    """A running server: the port at which it answers plain HTTP, and its state when it was found."""
-
-    port: int
-    raft: RaftStatus
-    command: tuple[str, ...]
-    version: str
-    learner: bool
-
-
-class RunningEtcdSettings(EtcdSettings, frozen=True):
-    """The settings of a cluster that is already running."""
-
-    members: dict[str, RunningEtcdMember] = {}  # noqa: RUF012 - msgspec copies it
-    """The running server on each host."""
 
 
 def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:

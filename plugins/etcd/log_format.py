@@ -24,6 +24,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from onethrone.checker.text.vocabulary import RAFT
+from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom, SymptomKind
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
     TRACKED_PEERS_MAX,
@@ -43,7 +44,6 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.plugins.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
-from onethrone.plugins.incidents.log_formats import Record, ServerNames, Symptom, SymptomKind
 
 SHUTDOWN_NS = 30 * 10**9
 """Maximum time that a shutdown takes. Later lines are from a process whose start is missing in the log."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from onethrone.extension import Named
+from onethrone.extension import Named, Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -17,8 +18,18 @@ def _system() -> type[System]:
     return Etcd
 
 
+def _compose_knowledge() -> object:
+    from onethrone.plugins.etcd.compose import KNOWLEDGE
+
+    return KNOWLEDGE
+
+
 PLUGIN = Plugin(
     name="etcd",
     summary="Tests etcd.",
+    offers=(
+        Offer("compose", "etcd", _compose_knowledge),
+        Offer("leases", "etcd", lambda: Path(__file__).with_name("as_store.toml")),
+    ),
     systems=(Named("etcd", _system),),
 )

@@ -22,6 +22,7 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from onethrone.checker.text.vocabulary import RAFT
 from onethrone.harness.systems import extra_options, oldest_releases, queries, thresholds
@@ -46,13 +47,15 @@ from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.workloads.interface import Connect
-from onethrone.plugins.attach.system import ConfiguredServers, RunningServer
-from onethrone.plugins.etcd import attach
 from onethrone.plugins.etcd.client import EtcdClients
 from onethrone.plugins.etcd.log import LOG, EtcdLog
 from onethrone.plugins.etcd.log_format import EtcdFormat
 from onethrone.plugins.etcd.members import EtcdMembers, MemberIds, join_exits
 from onethrone.plugins.etcd.settings import EtcdSettings
+from onethrone.plugins.etcd.status import VARIABLES, RunningEtcdSettings, Variables
+
+if TYPE_CHECKING:
+    from onethrone.plugins.attach.system import ConfiguredServers, RunningServer
 
 CONFIG = "etcd.yaml"
 TOKEN = "onethrone"
@@ -109,14 +112,16 @@ class Etcd:
         self._settings = settings
         self._ensemble = ensemble
         self._nodes = ensemble.nodes
-        self._has_remote_clients = ensemble.is_store or ensemble.has_remote_clients
+        self._has_remote_clients = ensemble.has_remote_clients
         self._has_config = bool(settings.config or settings.snapshot_catchup_entries)
-        self._members = settings.members if isinstance(settings, attach.RunningEtcdSettings) else {}
+        self._members = settings.members if isinstance(settings, RunningEtcdSettings) else {}
         urls = {host: self._peer_url(node) for host, node in self._nodes.items()}
         self._ids = MemberIds(urls, {host: self._identity(host) for host in urls}, ensemble.found_names)
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Reads the members and timeouts of servers that are already running. Implements `SupportsAttach`."""
+        from onethrone.plugins.etcd import attach  # it needs the plug-in `attach`, which is optional
+
         return attach.configured(servers)
 
     def profile(self) -> Profile:
@@ -281,7 +286,7 @@ class Etcd:
 
         It reads `/debug/vars`, because `/v3/maintenance/status` may name a leader together with its predecessor's term.
         """
-        variables = queries.json_body(queries.request(connect(port), attach.VARIABLES, deadline_s), attach.Variables)
+        variables = queries.json_body(queries.request(connect(port), VARIABLES, deadline_s), Variables)
         if variables is None:
             return []
         report = variables.raft.report()

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from onethrone.declarations.systems import SystemLoader
+from onethrone.extension import Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -39,9 +40,16 @@ def _activity() -> type[Activity]:
     return LeaseActivity
 
 
+def _op_report() -> object:
+    from onethrone.harness.systems.reports import OpReport
+
+    return OpReport
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
+    offers=(Offer("onethrone.systems", "CandidateReport", _op_report),),
     system_loaders=(
         SystemLoader(
             noun="lease file",

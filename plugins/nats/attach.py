@@ -6,46 +6,23 @@ they come and go with their clients. None of these requests needs an account or 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Annotated, NamedTuple
-from urllib.parse import quote
+from collections.abc import Iterable, Mapping
 
 import msgspec
-from msgspec import Meta
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.logs.log_parsing import UnreadableLog, sample_line
-from onethrone.harness.systems.reports import GroupCreated, HostTime, StateReport
+from onethrone.harness.systems.reports import GroupCreated
 from onethrone.plugins.attach.system import WHERE, ConfiguredServers, RunningServer
 from onethrone.plugins.nats.log import META, is_debug_line
-from onethrone.plugins.nats.settings import NatsSettings
+from onethrone.plugins.nats.status import NatsMember, RunningSettings, Varz, raft_nodes
 
 MONITORING_PORT = 8222
 STREAMS_MAX = 500
 """The maximum number of streams that a run checks."""
 RECENT_LINES = 200
 """How many of a log's last lines are searched for a debug line."""
-
-Query = Callable[[str], str]
-"""Sends a request to a server's monitoring port, and returns the response."""
-
-
-class _Routes(msgspec.Struct):
-    """The `cluster` field of the response to /varz."""
-
-    cluster_port: int = 0
-
-
-class _Varz(msgspec.Struct):
-    """The response to /varz: a server's version and configuration."""
-
-    version: Annotated[str, Meta(pattern=r"^[\w.+-]{1,40}\Z")]
-    port: int
-    ping_interval: Annotated[int, Meta(gt=0)]
-    """In nanoseconds."""
-    ping_max: Annotated[int, Meta(gt=0)]
-    cluster: _Routes = msgspec.field(default_factory=_Routes)
 
 
 class _Stream(msgspec.Struct):
@@ -66,60 +43,6 @@ class _Jsz(msgspec.Struct):
     """The response to /jsz: a server's JetStream accounts and streams."""
 
     account_details: list[_Account] = []
-
-
-class RaftNode(msgspec.Struct):
-    """A server's current state in one Raft group, from the response to /raftz."""
-
-    id: str
-    size: int
-    term: queries.Term
-    leader: str = ""
-
-    def report(self, group: str) -> StateReport:
-        """Returns this state as a report for `group`. Only a leader's report includes the term."""
-        if self.leader == self.id:
-            return StateReport(HostTime(), "LEADING", self.id, self.term, established=True, group=group)
-        return StateReport(HostTime(), "FOLLOWING" if self.leader else "LOOKING", self.leader or None, group=group)
-
-
-class NatsMember(NamedTuple):
-    """A running NATS server, in the state that it had when Onethrone attached to it."""
-
-    port: int
-    """The server's monitoring port."""
-    varz: _Varz
-    accounts: tuple[str, ...]
-    """The accounts that have replicated streams on this server."""
-    labels: Mapping[str, str]
-    """A readable label for each of the server's groups, such as "stream ORDERS"."""
-    nodes: Mapping[str, RaftNode]
-    """The server's state in each group."""
-
-    @property
-    def identity(self) -> str:
-        """The server's Raft ID."""
-        return self.nodes[META].id
-
-    @property
-    def states(self) -> list[StateReport]:
-        """The server's state in each group at the time of attaching, as reports."""
-        return [node.report(group) for group, node in self.nodes.items()]
-
-    def status(self, query: Query) -> list[StateReport]:
-        """Queries the server, and returns its current state in each group that the run checks."""
-        return [node.report(group) for group, node in _raft_nodes(query, self.accounts) if group in self.nodes]
-
-    def within(self, groups: Collection[str]) -> NatsMember:
-        """Returns a copy of this member that only has these groups."""
-        return self._replace(nodes={group: node for group, node in self.nodes.items() if group in groups})
-
-
-class RunningSettings(NatsSettings, frozen=True):
-    """The settings of a cluster that is already running."""
-
-    members: dict[str, NatsMember] = {}  # noqa: RUF012 - msgspec copies it
-    """By host."""
 
 
 def read_cluster(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
@@ -149,17 +72,9 @@ def read_cluster(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
     )
 
 
-def _raft_nodes(query: Query, accounts: Iterable[str]) -> Iterator[tuple[str, RaftNode]]:
-    """Yields (group name, state) for the meta group and for each group of these accounts, from one server."""
-    for path in ("/raftz", *(f"/raftz?acc={quote(account, safe='')}" for account in accounts)):
-        by_account = queries.json_body(query(queries.http_get(path)), dict[str, dict[str, RaftNode]])
-        for nodes in (by_account or {}).values():
-            yield from nodes.items()
-
-
 def member_of(server: RunningServer) -> NatsMember:
     """Reads a server's configuration and groups. Raises UsageError without a monitoring port or clustered JetStream."""
-    answer = server.find_port(queries.http_get("/varz"), _Varz, MONITORING_PORT)
+    answer = server.find_port(queries.http_get("/varz"), Varz, MONITORING_PORT)
     if answer is None:
         raise UsageError(
             f"{server.description} has no NATS monitoring port that accepts plain HTTP",
@@ -172,7 +87,7 @@ def member_of(server: RunningServer) -> NatsMember:
     accounts = (jsz or _Jsz()).account_details
     streams = [(account.id, stream) for account in accounts for stream in account.stream_detail]
     replicated = tuple(dict.fromkeys(account for account, stream in streams if stream.stream_raft_group))
-    nodes = dict(_raft_nodes(lambda text: server.query(port, text), replicated[:STREAMS_MAX]))
+    nodes = dict(raft_nodes(lambda text: server.query(port, text), replicated[:STREAMS_MAX]))
     if META not in nodes:
         raise UsageError(
             f"{server.description} does not show a JetStream cluster at /raftz of its monitoring port",

@@ -36,6 +36,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import Record
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
@@ -47,7 +48,6 @@ from onethrone.harness.systems.reports import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.plugins.incidents.log_formats import Record
 
 LOG = "server.log"
 META = "_meta_"

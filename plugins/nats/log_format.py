@@ -21,6 +21,7 @@ import re
 from collections.abc import Iterator
 
 from onethrone.checker.text.vocabulary import RAFT as RAFT_WORDS
+from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
     TRACKED_PEERS_MAX,
@@ -37,7 +38,6 @@ from onethrone.harness.systems.reports import (
     ServerReport,
     StateReport,
 )
-from onethrone.plugins.incidents.log_formats import Record, ServerNames, Symptom
 from onethrone.plugins.nats.log import META, RAFT, NatsReader, node_id
 
 HANDSHAKE_NS = 10**9

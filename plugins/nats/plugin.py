@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from onethrone.extension import Named
+from onethrone.extension import Named, Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -17,8 +17,15 @@ def _system() -> type[System]:
     return Nats
 
 
+def _compose_knowledge() -> object:
+    from onethrone.plugins.nats.compose import KNOWLEDGE
+
+    return KNOWLEDGE
+
+
 PLUGIN = Plugin(
     name="nats",
     summary="Tests NATS JetStream.",
+    offers=(Offer("compose", "nats", _compose_knowledge),),
     systems=(Named("nats", _system),),
 )

@@ -29,6 +29,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from types import ModuleType
+from typing import TYPE_CHECKING
 
 from onethrone.checker.text.vocabulary import RAFT
 from onethrone.harness import UsageError
@@ -52,15 +53,18 @@ from onethrone.harness.systems.interface import (
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import HostTime, ReportedError, Role, StateReport
 from onethrone.harness.workloads.interface import Connect
-from onethrone.plugins.attach.system import ConfiguredServers, RunningServer
-from onethrone.plugins.nats import attach, on_host, release, tap, vote_files
+from onethrone.plugins.nats import on_host, release, tap, vote_files
 from onethrone.plugins.nats import session as nats_session
 from onethrone.plugins.nats.client import NatsClients
 from onethrone.plugins.nats.log import LOG, META, NatsLog, node_id
 from onethrone.plugins.nats.log_format import NatsFormat
 from onethrone.plugins.nats.session import SYSTEM_USER, NatsSession
 from onethrone.plugins.nats.settings import DATA, NatsSettings, nats_conf
+from onethrone.plugins.nats.status import RunningSettings
 from onethrone.plugins.pypi import pypi
+
+if TYPE_CHECKING:
+    from onethrone.plugins.attach.system import ConfiguredServers, RunningServer
 
 ELECTION_S = 9.0
 """The maximum time that a follower waits for its leader before it starts an election."""
@@ -95,7 +99,7 @@ class Nats:
         self._settings = settings
         self._has_remote_clients = ensemble.has_remote_clients
         self._nodes = ensemble.nodes
-        self._members = settings.members if isinstance(settings, attach.RunningSettings) else {}
+        self._members = settings.members if isinstance(settings, RunningSettings) else {}
         if 0 < len(ensemble.nodes) < settings.replicas:
             raise UsageError(
                 f"streams with {settings.replicas} replicas need at least {settings.replicas} hosts, but the run has "
@@ -106,6 +110,8 @@ class Nats:
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Reads the settings and groups of servers that are already running (`SupportsAttach`)."""
+        from onethrone.plugins.nats import attach  # it needs the plug-in `attach`, which is optional
+
         return attach.read_cluster(servers)
 
     def profile(self) -> Profile:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
-from onethrone.extension import Named
+from onethrone.extension import Named, Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -30,9 +31,19 @@ def _program_source() -> ProgramSource:
     return PyPISource()
 
 
+_FOR_SYSTEMS = ("PyPIArchive", "fetch_release", "list_releases")
+
+
+def _for_systems(name: str) -> object:
+    from onethrone.plugins.pypi import pypi
+
+    return getattr(pypi, name)
+
+
 PLUGIN = Plugin(
     name="pypi",
     summary="Fetches programs from PyPI.",
+    offers=(*(Offer("onethrone.systems", name, partial(_for_systems, name)) for name in _FOR_SYSTEMS),),
     program_sources=(Named("pypi", _program_source),),
     plan_keys=(PlanKey("packages", _plan_part, in_campaign=None, trust=_TRUST),),
 )

@@ -37,10 +37,10 @@ from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import oldest_releases, timeouts
 from onethrone.harness.systems.interface import Port
 from onethrone.harness.systems.logs.log_parsing import printable
+from onethrone.harness.systems.script import Script
 from onethrone.harness.util.formats.toml import Document
 from onethrone.harness.util.process import signals
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.attach.system import ACCESS_ADVICE, WHERE, ClientsLockedOut, RunningServer, Script
 from onethrone.plugins.system_files import programs
 from onethrone.plugins.system_files.commands_on_host import LIBRARY
 from onethrone.plugins.system_files.placeholders import Value
@@ -51,7 +51,7 @@ HELPER: dict[str, Callable[[], bytes]] = {
 }
 """The module `onethrone.on_host`, which scripts import to find their server, as an entry for `ServerSpec.files`."""
 WORD = re.compile(r"(\w[\w.:,-]{0,99})?", re.ASCII)
-_WITH_PORT = re.compile(r"([^:]+):([0-9]{1,5})")
+WITH_PORT = re.compile(r"([^:]+):([0-9]{1,5})")
 
 _Sentence = Annotated[str, Meta(max_length=300)]
 _Sentences = Annotated[tuple[_Sentence, ...], Meta(max_length=32)]
@@ -210,7 +210,7 @@ def _named_coordinators(answers: Iterable[InForceAnswer], aliases: Mapping[str, 
     """
     ports = {}
     for endpoint in (endpoint for answer in answers for endpoint in answer.coordinators):
-        match = _WITH_PORT.fullmatch(endpoint)
+        match = WITH_PORT.fullmatch(endpoint)
         if match and int(match[2]) < 1 << 16:
             ports[match[1]] = int(match[2])
         else:
@@ -282,53 +282,3 @@ def require_in_range(
     wrong = {key: value for key, value in numbers.items() if not is_valid({key: value})}
     if wrong and is_valid({}):
         raise timeouts.out_of_range_error(wrong, file.in_force.names, where)
-
-
-def read_attached_settings(file: SystemFile, servers: Mapping[str, RunningServer]) -> AssumedTable:
-    """Reads the effective settings of attached servers, and returns them as an `[assumed]` table.
-
-    Without an `[in_force]` command, or in a dry run, the table has only the file's ports. Raises UsageError if the
-    settings cannot be read, because any deadline could then be wrong, or if the servers are not the voters of one
-    formed
-    cluster.
-    """
-    hosts = {host: server.run for host, server in servers.items() if server.run}
-    if not (file.in_force.command and hosts):
-        notes = (
-            ("a real run reads the servers' effective settings, so its deadlines may differ",)
-            if file.in_force.command
-            else ()
-        )
-        return AssumedTable(ports=file.ports, notes=notes)
-    answers = ask(file, hosts)
-    in_pods = any(server.in_pod for server in servers.values())
-    assumed = combine_answers(file, answers, {host: answer.names for host, answer in answers.items()})
-    problems = [
-        f"{host} is not a voting member, so leave it out"
-        for host, answer in answers.items()
-        if not (answer.votes or answer.is_learner or host in file.learners)
-    ]
-    if len(groups := hosts_by_shard(answers)) > 1:
-        problems.append(
-            f"these servers belong to {len(groups)} shards; list the servers of only one shard, such as "
-            f"{join_names(groups[0])}"
-        )
-    if assumed.unformed:
-        problems.append("the servers have not formed a cluster yet")
-    if problem := next(filter(None, [assumed.no_deadlines, *problems]), ""):
-        remedy = (
-            "Alternatively, copy the system file with `onethrone system init --from NAME`, remove [in_force], and "
-            "enter the servers' settings in [settings]."
-        )
-        if assumed.unreadable and in_pods:
-            remedy = f"{ACCESS_ADVICE} {remedy}"
-        raise UsageError(problem, where=WHERE, remedy=f"Fix this and try again. {remedy}")
-    if assumed.no_clients and any(server.gets_clients for server in servers.values()):
-        raise ClientsLockedOut(assumed.no_clients)
-    if in_pods:  # the caller finds the pods behind these names
-        endpoints = {endpoint for answer in answers.values() for endpoint in answer.coordinators}
-        names = {printable(match[1] if (match := _WITH_PORT.fullmatch(one)) else one) for one in endpoints}
-        assumed = msgspec.structs.replace(assumed, coordinators=(*assumed.coordinators, *sorted(names)))
-    values = [f"{key} = {value}" for key, value in assumed.settings.items()]
-    notes = (f"the servers are configured with {join_names(values)}",) if values else ()
-    return msgspec.structs.replace(assumed, notes=(*notes, *assumed.notes))

@@ -46,6 +46,16 @@ from pathlib import Path
 from typing import cast
 
 from onethrone.checker.text.vocabulary import Vocabulary
+from onethrone.harness.systems.logs import log_formats
+from onethrone.harness.systems.logs.log_formats import (
+    SEEN_AT_WORK,
+    SEEN_S,
+    LogFormatFiles,
+    Record,
+    Report,
+    Symptom,
+    SymptomKind,
+)
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
     ErrorLimiter,
@@ -63,10 +73,7 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.harness.util.formats import toml
-from onethrone.plugins import catalog
-from onethrone.plugins.incidents import log_formats
-from onethrone.plugins.incidents.log_formats import SEEN_AT_WORK, SEEN_S, Record, Report, Symptom, SymptomKind
-from onethrone.plugins.system_files import patterns, placeholders, schema
+from onethrone.plugins.system_files import catalog, patterns, placeholders, schema
 from onethrone.plugins.system_files.commands_on_host import PREFIX
 from onethrone.plugins.system_files.heartbeats import Heartbeats
 from onethrone.plugins.system_files.log import PatternLogParser
@@ -109,29 +116,37 @@ def load(path: Path, run_as: str = "") -> FileLogFormat:
     return FileLogFormat(file, run_as=(run_as or str(path.resolve())) if file.start else "")
 
 
-@cache
 def built_in() -> dict[str, FileLogFormat]:
     """Returns the log formats of the catalog, by name.
 
     If the system file of the same name uses the log format, the patterns of that file are included.
     """
+    return _read_formats(tuple(catalog.log_formats().items()))
+
+
+@cache
+def _read_formats(paths: tuple[tuple[str, Path], ...]) -> dict[str, FileLogFormat]:
     formats = {}
-    for name, path in catalog.log_formats().items():
+    for name, path in paths:
         file = schema.read_for_import(catalog.systems().get(name, path))
         run_as = name if file.start else ""
         if file.start and file.log_format != name:
             file = schema.read_for_import(path)
         formats[name] = FileLogFormat(file, run_as)
-    for name, path in catalog.log_formats().items():
+    for name, path in paths:
         if base := toml.read(path, noun="log format").get("log_format"):
             formats[base].variants.append(formats[name])
     return formats
 
 
-@cache
 def of_servers() -> dict[str, FileLogFormat]:
     """Maps each catalog system to its log format, unless a built-in format already covers its servers' logs."""
-    files = {name: schema.read_for_import(path) for name, path in catalog.systems().items()}
+    return _read_server_formats(tuple(catalog.systems().items()))
+
+
+@cache
+def _read_server_formats(paths: tuple[tuple[str, Path], ...]) -> dict[str, FileLogFormat]:
+    files = {name: schema.read_for_import(path) for name, path in paths}
     others = [name for name, file in files.items() if name not in built_in() or name in file.imports.decided_by]
     return {name: FileLogFormat(files[name], run_as=name) for name in others}
 
@@ -527,3 +542,15 @@ def _duration_s(captures: Captures) -> float | None:
     """Returns the captured `ms` or `duration` (such as `2.5`, `500ms` or `1m2.5s`) in seconds, or None."""
     text = f"{captures['ms']}ms" if "ms" in captures else captures.get("duration", "")
     return go_duration_s(f"{text}s" if text[-1:].isdigit() else text)
+
+
+class TomlLogFormats(LogFormatFiles):
+    """The log formats in system files and `log.toml` files."""
+
+    def installed(self) -> list[FileLogFormat]:
+        """Returns the formats in the folders that plug-ins offer."""
+        return list(built_in().values())
+
+    def load(self, path: Path, run_as: str) -> FileLogFormat | None:
+        """Reads a TOML file. Raises UsageError."""
+        return load(path, run_as) if path.name.endswith(".toml") else None

@@ -39,8 +39,8 @@ from jmespath.functions import Functions
 
 from onethrone.checker.text import synonyms
 from onethrone.harness import UsageError
+from onethrone.harness.systems.logs.log_formats import SymptomKind
 from onethrone.harness.util.formats import toml
-from onethrone.plugins.incidents.log_formats import SymptomKind
 
 FIELDS = {
     "leads": ("epoch",),

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.commands import Subcommand
 from onethrone.declarations.systems import SystemLoader
+from onethrone.extension import Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -25,9 +26,16 @@ def _system_from(path: Path) -> type[System]:
     return load_class(path)
 
 
+def _log_formats() -> object:
+    from onethrone.plugins.system_files.log_format import TomlLogFormats
+
+    return TomlLogFormats()
+
+
 PLUGIN = Plugin(
     name="system_files",
     summary="Tests a system that a TOML file describes.",
+    offers=(Offer("log formats", "toml", _log_formats),),
     system_loaders=(SystemLoader(noun="system file", load=_system_from, suffixes=(".toml",), rank=100),),
     commands=(
         Subcommand("system", "Describe your own system in a TOML file, and check it.", "Test your system", _command),

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone.harness import Option, UsageError
 from onethrone.harness.systems import programs
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.util.filesystem import saved_copies
@@ -167,3 +168,29 @@ def used_by(declared: Mapping[str, Program], start: str, others: Sequence[str]) 
         for name, program in declared.items()
         if not is_in(name, start) or any(is_in(name, command) for command in others)
     }
+
+
+def pypi_programs(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
+    """Converts `--pypi` requirements to (entries of `[programs]`, settings). Raises UsageError for an invalid one.
+
+    The version of the first package becomes the setting `version`.
+    """
+    entries: dict[str, dict[str, str]] = {}
+    settings: dict[str, str | float] = {}
+    for requirement in requirements:
+        package, equals, version = (part.strip() for part in requirement.partition("=="))
+        name = package.partition("[")[0]
+        if (
+            not package
+            or (equals and not version)
+            or any(programs.problems(Program(name, pypi=package, version=version)))
+        ):
+            raise UsageError(f"must be NAME or NAME==VERSION, not {requirement!r}", where=Option("pypi"))
+        if name in entries:
+            raise UsageError(f"{name} is given twice", where=Option("pypi"))
+        if not entries:
+            # The first package takes its version from the setting `version`, so that `bisect` can vary it.
+            settings["version"] = version
+            version = "{version}"
+        entries[name] = {"pypi": package} | ({"version": version} if version else {})
+    return entries, settings

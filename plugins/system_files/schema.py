@@ -35,7 +35,6 @@ from onethrone.harness.util.filesystem import provenance, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem, out_of_range
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
-from onethrone.plugins.catalog import log_formats, name_of
 from onethrone.plugins.system_files import (
     guarantees,
     images,
@@ -47,6 +46,7 @@ from onethrone.plugins.system_files import (
     services,
     sources,
 )
+from onethrone.plugins.system_files.catalog import log_formats, name_of
 from onethrone.plugins.system_files.tables import ClientsTable, SystemFile
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path, PurePosixPath
-from typing import Annotated, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeVar
 
 import msgspec
 
@@ -43,7 +43,6 @@ from onethrone.harness.util.filesystem import files
 from onethrone.harness.workloads.interface import RoutedClient
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 from onethrone.nemesis.faults import FAULT_TYPES
-from onethrone.plugins.attach.system import WHERE, ConfiguredServers, RunningServer
 from onethrone.plugins.images.container_on_host import DATA_DIR
 from onethrone.plugins.images.containers import Container
 from onethrone.plugins.system_files import (
@@ -74,6 +73,9 @@ from onethrone.plugins.system_files.tables import (
     StoredTable,
     SystemFile,
 )
+
+if TYPE_CHECKING:
+    from onethrone.plugins.attach.system import ConfiguredServers, RunningServer
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 STEPS_PROGRAM = "steps_on_host.py"
@@ -106,6 +108,8 @@ def load_class(path: Path) -> type[System]:
                 configured = with_settings(file, partial(parse, written, path), values)
             except UsageError:
                 if assumed:
+                    from onethrone.plugins.attach.system import WHERE  # only attached servers have these settings
+
                     in_force.require_in_range(file, assumed.settings, partial(parse, written, path), WHERE)
                 raise
             if assumed:
@@ -118,9 +122,12 @@ def load_class(path: Path) -> type[System]:
 
             Implements `SupportsAttach`.
             """
-            assumed = in_force.read_attached_settings(self._file, servers)
+            from onethrone.plugins.attach.system import ConfiguredServers
+            from onethrone.plugins.system_files import attach
+
+            assumed = attach.read_attached_settings(self._file, servers)
             if not self._file.in_force.command:
-                _require_listening(servers, self._file.ports, path)
+                attach.require_listening(servers, self._file.ports, path)
             # Marks servers that a run attaches to. They count as started from the beginning, and outlive our program.
             marks = {"ASSUMED": assumed, "GETS_CLIENTS": any(server.gets_clients for server in servers.values())}
             running = msgspec.defstruct("AlreadyRunning", [], bases=(settings_type,), namespace=marks)
@@ -138,18 +145,6 @@ def load_class(path: Path) -> type[System]:
             return oldest_releases.supported(type(self), releases_of(program)) if program else ()
 
     return WithReleases if programs.versioned_program(document, path, file.settings) else FromFile
-
-
-def _require_listening(servers: Mapping[str, RunningServer], ports: Collection[int], path: Path) -> None:
-    """Raises UsageError unless every attached server listens on all `ports` of the system file `path`."""
-    for host, server in servers.items():
-        if missing := sorted({*ports} - server.listens):
-            raise UsageError(
-                f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
-                f"port {missing[0]}",
-                where=WHERE,
-                remedy=f"Specify the unit, container or process that runs the server, or correct `ports` in {path}.",
-            )
 
 
 def settings_class(
@@ -242,6 +237,11 @@ class TomlSystem:
     def polls(self) -> bool:
         """Whether the file has a `[poll]` command that reports each server's state."""
         return bool(self._file.poll.command)
+
+    @property
+    def member_system(self) -> str:
+        """The name of another system that the members were found to run, or "" if the file describes them itself."""
+        return ""
 
     @property
     def as_store(self) -> AsStoreTable:

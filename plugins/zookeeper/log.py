@@ -68,6 +68,7 @@ from typing import Any
 from onethrone.checker.model.quorums import Quorum
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import Record
 from onethrone.harness.systems.logs.log_parsing import ErrorLimiter, sample_line, without_numbers
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
@@ -80,7 +81,6 @@ from onethrone.harness.systems.reports import (
     UnreadableLine,
 )
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
-from onethrone.plugins.incidents.log_formats import Record
 
 LOG = "server.log"
 CONTEXT_MAX = 400

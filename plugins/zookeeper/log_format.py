@@ -20,9 +20,9 @@ from dataclasses import replace
 
 from onethrone.checker.model.quorums import Quorum
 from onethrone.checker.text.vocabulary import ZAB
+from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom, SymptomKind
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, trouble_in
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, Role, ServerReport, StateReport, UnreadableLine
-from onethrone.plugins.incidents.log_formats import Record, ServerNames, Symptom, SymptomKind
 from onethrone.plugins.zookeeper import log
 
 SID_MAX = 2**31 - 1

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from onethrone.extension import Named
+from onethrone.extension import Named, Offer
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
@@ -17,8 +18,18 @@ def _system() -> type[System]:
     return ZooKeeper
 
 
+def _compose_knowledge() -> object:
+    from onethrone.plugins.zookeeper.compose import KNOWLEDGE
+
+    return KNOWLEDGE
+
+
 PLUGIN = Plugin(
     name="zookeeper",
     summary="Tests Apache ZooKeeper.",
+    offers=(
+        Offer("compose", "zookeeper", _compose_knowledge),
+        Offer("leases", "zookeeper", lambda: Path(__file__).with_name("as_store.toml")),
+    ),
     systems=(Named("zookeeper", _system),),
 )

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -31,8 +32,7 @@ from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper_protocol import epoch_files, srvr
 from onethrone.harness.systems.zookeeper_protocol.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.harness.workloads.interface import Connect
-from onethrone.plugins.attach.system import ConfiguredServers, RunningServer
-from onethrone.plugins.zookeeper import attach, members, txn_log
+from onethrone.plugins.zookeeper import members, txn_log
 from onethrone.plugins.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.plugins.zookeeper.log_format import ZooKeeperFormat
 from onethrone.plugins.zookeeper.release import (
@@ -45,6 +45,9 @@ from onethrone.plugins.zookeeper.release import (
     ReleaseSettings,
     release,
 )
+
+if TYPE_CHECKING:
+    from onethrone.plugins.attach.system import ConfiguredServers, RunningServer
 
 BOOT_DEADLINE_S = 60.0
 """A JVM boots for up to ten seconds, and several times as long where the servers share a busy machine."""
@@ -103,6 +106,8 @@ class ZooKeeper:
 
     def read_configuration(self, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         """Reads the members and timeouts of servers that are already running (`SupportsAttach`)."""
+        from onethrone.plugins.zookeeper import attach  # it needs the plug-in `attach`, which is optional
+
         return attach.read_ensemble(servers)
 
     def profile(self) -> Profile:
@@ -201,7 +206,7 @@ class ZooKeeper:
             "admin.enableServer": "false",
             "preAllocSize": "128" if self._settings.snap_count else "1024",  # KiB; by default each log takes 64 MiB
             "maxClientCnxns": "0",
-            **(_AS_STORE if self._ensemble.is_store else {}),
+            **({} if self._ensemble.is_under_test else _AS_STORE),
             **(members.CONFIG if self._ensemble.changes_members else {}),
         }
         config = f"{self._options['config']}\n".encode() if "config" in self._options else b""

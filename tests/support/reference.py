@@ -29,9 +29,9 @@ from onethrone.nemesis.fault_types.interface import PORT, Param, When
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import SCENARIOS, Among
-from onethrone.plugins.catalog import descriptions
 from onethrone.plugins.compose import knowledge
 from onethrone.plugins.leases.systems import stores
+from onethrone.plugins.system_files.catalog import descriptions
 from tests.support.paths import ROOT
 
 PAGES = {

@@ -32,8 +32,8 @@ from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems.logs import log_layout
+from onethrone.harness.systems.logs.log_formats import Level
 from onethrone.harness.systems.logs.log_layout import LEVELS
-from onethrone.plugins.incidents.log_formats import Level
 from onethrone.plugins.leases.report.candidate_log import readable_line
 from onethrone.plugins.system_files.commands_on_host import LOG_MAX
 

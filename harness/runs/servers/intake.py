@@ -42,9 +42,9 @@ from onethrone.harness.systems.interface import (
     ServerSpec,
 )
 from onethrone.harness.systems.reports import (
-    CandidateReport,
     GroupCreated,
     HostTime,
+    OpReport,
     ProcessStarted,
     ProcessStopped,
     PromotionRefused,
@@ -231,7 +231,7 @@ class Intake:
         try:
             reports = list(self.parsers[host].parse(line))
             ops = [
-                self._candidate_op(host, report) if isinstance(report, CandidateReport) else self._to_op(host, report)
+                self._reported_op(host, report) if isinstance(report, OpReport) else self._to_op(host, report)
                 for report in reports
             ]
             shift_ns = self._injectors[host].boot_clock.shift_ns
@@ -300,8 +300,8 @@ class Intake:
         replicas = [hosts.get(identity, identity) for identity in report.replicas]
         return {"setting": report.setting, "line": report.line, "replicas": replicas or None, "group": report.group}
 
-    def _candidate_op(self, host: str, report: CandidateReport) -> tuple[str, dict[str, Any], HostTime]:
-        """Converts a candidate's report to the `f`, value and time of an op.
+    def _reported_op(self, host: str, report: OpReport) -> tuple[str, dict[str, Any], HostTime]:
+        """Converts an `OpReport` to the `f`, value and time of an op.
 
         If the line was read after its process stopped, the op is dated back to before the `stopped` op.
         """

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import decided_by
 from onethrone.harness.systems.reports import HostTime, StateReport
-from onethrone.plugins.compose.recognition import decided_by
 
 
 class StoreLeader:

@@ -15,9 +15,9 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from onethrone.harness.systems.logs.log_formats import Record, Timestamp
 from onethrone.harness.systems.logs.log_layout import json_fields, json_record, parse_layout, text_field, time_field
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, SECOND_NS, combined, read_time, time_of_value
-from onethrone.plugins.incidents.log_formats import Record, Timestamp
 
 DEPTH_MAX = 12
 """Maximum number of envelopes around one line."""
@@ -43,8 +43,8 @@ class Envelope(NamedTuple):
 _COLOR = re.compile(r"\x1b\[[\d;?]{0,40}[A-Za-z]")
 _NAME = r"[A-Za-z0-9][\w.@-]{0,252}+"
 _NOT_A_LEVEL = r"(?!(?i:info|warn(?:ing)?|error|debug|trace|fatal|notice)[ :]|[CEWNIDTF] )"
-_KUBECTL = re.compile(rf"\[pod/({_NAME})/({_NAME})\](?: |$)")
-_COMPOSE = re.compile(rf"{_NOT_A_LEVEL}(?:[ap]m|({_NAME})|\[({_NAME})\]) ++\|(?: |$)")
+_PATH_PREFIX = re.compile(rf"\[pod/({_NAME})/({_NAME})\](?: |$)")
+_NAME_AND_BAR = re.compile(rf"{_NOT_A_LEVEL}(?:[ap]m|({_NAME})|\[({_NAME})\]) ++\|(?: |$)")
 _GREP = re.compile(r"([\w./@-]{1,300}?[./](?:log|out|txt|json)(?:[.-][\w.-]{1,40}+)?):(?:\d+:(?![XCMS] |\d\d[.,]))?")
 _PROGRAM = r"[\w(/][\w./@()-]{0,200}+"
 _UNIT = rf" {_NOT_A_LEVEL}(?:({_NAME}) |(?={_PROGRAM}\[))({_PROGRAM})(\[\d+\])?:(?: |$)"
@@ -170,9 +170,9 @@ def _named(line: str) -> Envelope | None:
     """Returns the envelope if the line has the prefix of kubectl, Compose, grep or early klog output, or else None."""
     if line.startswith(_EARLY_KLOG):
         return Envelope("prefix", line.removeprefix(_EARLY_KLOG))
-    if match := _KUBECTL.match(line):
+    if match := _PATH_PREFIX.match(line):
         return Envelope("kubectl", line[match.end() :], None, match[1], match[2])
-    if match := _COMPOSE.match(line):
+    if match := _NAME_AND_BAR.match(line):
         return Envelope("Compose", line[match.end() :], None, match[1] or match[2] or "")
     if match := _GREP.match(line):
         return Envelope("grep", line[match.end() :], None, source_of_path(match[1]))

@@ -28,8 +28,8 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.harness.systems.logs.log_formats import Level, Record, Timestamp
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, SECOND_NS, read_time, time_of_value
-from onethrone.plugins.incidents.log_formats import Level, Record, Timestamp
 
 LEVELS: tuple[Level, ...] = ("error", "warn", "info", "debug")
 """From the most severe to the least."""
@@ -108,7 +108,7 @@ _SHAPES = {
 """What follows the time.  The groups are the context before the level, the level, and the context after it."""
 _SHAPE_NAMES = tuple(_SHAPES)
 _ANY_SHAPE = re.compile("|".join(_SHAPES.values()), re.ASCII)
-_KAFKA_END = re.compile(r" (\([a-z]\w*(?:\.[\w$]+)+\)(?: \[.*\])?)")
+_TRAILING_LOGGER = re.compile(r" (\([a-z]\w*(?:\.[\w$]+)+\)(?: \[.*\])?)")
 _AFTER_TIME = re.compile(r"\]?[:;]?[ \t]?")
 _LEAD = re.compile(
     r"(?P<redis>\d+:[XCMS] )|(?P<pid>\[\d+\] )|(?P<raft>raft)(?=\d)| *\[?(?=[\dA-Z])"
@@ -116,7 +116,7 @@ _LEAD = re.compile(
     re.ASCII,
 )
 """What may precede the time."""
-_REDIS_MARK = re.compile(r"([#*.-]) ")
+_LEVEL_MARK = re.compile(r"([#*.-]) ")
 _KLOG = re.compile(r" *(\d+ \S+:\d+)\] ")
 _LEVEL_FIRST = re.compile(_AFTER_LEVEL, re.ASCII)
 _PYTHON_DEFAULT = re.compile(rf"({_WORD}):([\w.]+):")
@@ -178,7 +178,7 @@ def _after_lead(line: str, lead: re.Match[str], time: Timestamp, end: int) -> Re
         context = line[lead.end("level") : lead.end()] + line[end:start]
         return Record(line, line[start:], time, _LEVEL_BY_WORD[lead["level"]], context.strip(), layout="log4j")
     process = (lead["redis"] or lead["pid"] or "").rstrip()
-    if process and (mark := _REDIS_MARK.match(line, end + 1)):
+    if process and (mark := _LEVEL_MARK.match(line, end + 1)):
         return Record(line, line[mark.end() :], time, _LEVEL_BY_WORD[mark[1]], process, layout="redis")
     record = _after_time(line, time, end)
     if lead["raft"]:
@@ -218,7 +218,7 @@ def _take_trailing_logger(record: Record, start: int) -> None:
     Kafka's pattern puts the logger after the message, and Strimzi's adds the thread after that.
     """
     line = record.line
-    if match := _KAFKA_END.fullmatch(line, max(start, line.rfind(" ("))):
+    if match := _TRAILING_LOGGER.fullmatch(line, max(start, line.rfind(" ("))):
         record.message, record.context, record.layout = line[start : match.start()].lstrip(), match[1], "kafka"
 
 

@@ -16,10 +16,10 @@ from datetime import datetime
 import re2  # type: ignore[import-untyped]
 
 from onethrone.harness import Text, UsageError
+from onethrone.harness.systems.logs.log_formats import Record, Symptom, SymptomKind
 from onethrone.harness.systems.reports import HostTime, ReportedError
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.injector.server.error_lines import ERROR, FATAL, OF_ONE_SESSION, first_error
-from onethrone.plugins.incidents.log_formats import Record, Symptom, SymptomKind
 
 PER_SIGNATURE_MAX = 1000
 """Maximum number of errors with the same signature that are reported for one server."""

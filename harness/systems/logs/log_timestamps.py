@@ -13,7 +13,7 @@ from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 
-from onethrone.plugins.incidents.log_formats import Timestamp
+from onethrone.harness.systems.logs.log_formats import Timestamp
 
 SECOND_NS = 10**9
 MINUTE_NS = 60 * SECOND_NS

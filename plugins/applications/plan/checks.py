@@ -19,20 +19,19 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import jmespath
-import msgspec
 from msgspec.structs import replace
 
+from onethrone.extension import offered, offers_to
 from onethrone.harness import Message, Option, UsageError, joined
-from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services, own_settings
-from onethrone.harness.systems import notation, registry, services
+from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services
+from onethrone.harness.systems import registry, services
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range
 from onethrone.plugins.applications.checker.run_part import ruled_out
+from onethrone.plugins.applications.plan.published_ports import PublishedPorts
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan
 from onethrone.plugins.applications.runs.http_client import VALUE, HttpRequest
-from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.leases.systems.from_options import pypi_programs
-from onethrone.plugins.system_files import schema
+from onethrone.plugins.system_files.programs import pypi_programs
 
 APPLICATIONS_MAX = 16
 REQUESTS = ("write", "list", "read")
@@ -113,11 +112,12 @@ def _published_ports(plan: Plan) -> dict[int, str]:
 
     The result is empty if the system has no Compose file.
     """
-    if not notation.is_file(plan.system):
-        return {}
-    path = schema.compose_file_of(Path(plan.system), msgspec.structs.asdict(own_settings(plan)))
-    containers = compose_file.read(path).services.values() if path else ()
-    return {port: f"{one.name}:{target}" for one in containers for port, target in one.port_mapping.items()}
+    published: dict[int, str] = {}
+    offers = offers_to("applications")
+    for plugin in registry.plugins_of(plan.system):
+        if plugin in offers:
+            published |= offered(offers[plugin], PublishedPorts).of(plan)
+    return published
 
 
 def _with_services(application: ApplicationPlan, published: Mapping[int, str]) -> ApplicationPlan:

@@ -2,7 +2,7 @@
 
 The user writes an *entry*: a table in a plan, or a value of --application. `loaded` reads the application file that an
 entry may name, and finds the command's files by the same rules as for `--candidate`
-(`plugins.leases.systems.required_files`). `with_copies` then saves the small files. For `node client.js` in /srv/shop,
+(`plugins.system_files.required_files`). `with_copies` then saves the small files. For `node client.js` in /srv/shop,
 a run's plan has:
 
     [applications.files]
@@ -32,8 +32,7 @@ from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.plugins.applications.plan.schema import COPIES, ApplicationPlan
-from onethrone.plugins.leases.systems.from_options import split_scripts_and_uploads
-from onethrone.plugins.leases.systems.required_files import RequiredFiles
+from onethrone.plugins.system_files.required_files import RequiredFiles, split_scripts_and_uploads
 from onethrone.plugins.system_files.schema import is_application_file
 
 Applications = tuple[ApplicationPlan, ...]

@@ -26,6 +26,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
+from onethrone.harness.systems.logs.log_formats import STORE_KINDS
 from onethrone.plugins.incidents.analysis.causes import (
     NEAR_NS,
     SAME_TIME_NS,
@@ -36,7 +37,7 @@ from onethrone.plugins.incidents.analysis.causes import (
 )
 from onethrone.plugins.incidents.analysis.summary_file import Clue, LeaderGap
 from onethrone.plugins.incidents.imported import Imported, ImportedClock
-from onethrone.plugins.incidents.log_formats import QUIET_NS, STORE_KINDS
+from onethrone.plugins.incidents.log_formats import QUIET_NS
 
 CLOSE_NS = 250_000_000
 """Maximum time from the end of a process until its peers log that their connections are closed."""

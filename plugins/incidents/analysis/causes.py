@@ -42,16 +42,11 @@ from onethrone.harness.report.changes.record import Cause
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import NAMING_KINDS, STORE_KINDS
 from onethrone.harness.systems.logs.log_layout import details
 from onethrone.harness.systems.logs.log_parsing import failure_kind, shorten, signature_of
 from onethrone.plugins.incidents.analysis.summary_file import Clue, Leader, LeaderGap, SymptomCount
-from onethrone.plugins.incidents.log_formats import (
-    CLOSED_KINDS,
-    NAMING_KINDS,
-    PRIMARY_KINDS,
-    REASON_KINDS,
-    STORE_KINDS,
-)
+from onethrone.plugins.incidents.log_formats import CLOSED_KINDS, PRIMARY_KINDS, REASON_KINDS
 
 NEAR_NS = 10_000_000_000
 """A clue this close to a gap may explain the gap."""

@@ -41,6 +41,15 @@ import msgspec
 
 from onethrone.checker.model.schema import LABEL_MAX, State
 from onethrone.harness import UsageError
+from onethrone.harness.systems.logs.log_formats import (
+    SEEN_AT_WORK,
+    SEEN_S,
+    LogFormat,
+    Record,
+    ServerNames,
+    Symptom,
+    Timestamp,
+)
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
     is_wildcard_address,
@@ -64,17 +73,7 @@ from onethrone.plugins.incidents.importer.dates import DISORDER_NS, Calendar
 from onethrone.plugins.incidents.importer.signs_of_life import SignsOfLife
 from onethrone.plugins.incidents.importer.source_file import SourceFile
 from onethrone.plugins.incidents.importer.sources import SourceLog
-from onethrone.plugins.incidents.log_formats import (
-    PRIMARY_KINDS,
-    REASON_KINDS,
-    SEEN_AT_WORK,
-    SEEN_S,
-    LogFormat,
-    Record,
-    ServerNames,
-    Symptom,
-    Timestamp,
-)
+from onethrone.plugins.incidents.log_formats import PRIMARY_KINDS, REASON_KINDS
 
 SELF = "this server"
 """What a reader calls a server whose lines do not name it."""

@@ -14,7 +14,6 @@ from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.systems.logs.voter_counts import voter_count
 from onethrone.plugins.attach.deployment import LOG_STREAMER, POLLER, AttachedDeployment
 from onethrone.plugins.attach.system import AttachedSystem
 from onethrone.plugins.kubernetes.cluster import pods, start_rules
@@ -24,6 +23,7 @@ from onethrone.plugins.kubernetes.runs.active_faults import ActiveFaults
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
 from onethrone.plugins.kubernetes.runs.leader_watch import LeaderWatch
 from onethrone.plugins.kubernetes.runs.replacements import Replacements
+from onethrone.plugins.kubernetes.systems.logged_voters import voter_count
 
 
 class PodDeployment(AttachedDeployment):

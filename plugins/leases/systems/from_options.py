@@ -16,32 +16,28 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import itertools
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import TypeVar
 
 import tomli_w
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.systems import notation, programs, registry
-from onethrone.harness.systems.interface import Ensemble, Node, Program
-from onethrone.harness.systems.packages.uploads import IGNORED
-from onethrone.harness.util.filesystem.private_files import may_be_secret
+from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.util.formats.toml import Document
 from onethrone.plugins.images import reference
 from onethrone.plugins.leases.systems import file, stores
-from onethrone.plugins.leases.systems.required_files import RequiredFiles, is_script
+from onethrone.plugins.system_files.programs import pypi_programs
+from onethrone.plugins.system_files.required_files import RequiredFiles, split_scripts_and_uploads
 
 Result = TypeVar("Result")
 
 IMAGE = "image"
 """The key of an image under `[programs]`. In `start`, it stands for the image's entrypoint."""
-SCRIPTS_MAX = 20
-"""Maximum number of scripts in a folder that goes in `[files]`. A larger folder becomes an upload."""
 _SIMPLE_COMMAND = re.compile(r"(?!(?:exec|cd|while|until|for|if|\.) )[\w./-]+(?: [^;&|\n]*)?")
 _MAIN_CLASS = re.compile(r" (?:-cp|-classpath|--class-path) \S+ (?:-\S+ )*(?:\w+\.)*([A-Z][A-Za-z0-9]*)(?!\S)")
 
@@ -182,48 +178,6 @@ def _add_for_option(option: Option, add: Callable[[str], Result], text: str) -> 
         raise UsageError(error.texts["message"], where=option, remedy=error.texts["remedy"]) from None
 
 
-def split_scripts_and_uploads(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
-    """Splits the required paths into (scripts for `[files]`, uploads), each keyed by its path on the hosts.
-
-    Possible secrets always become uploads. A path inside an uploaded folder is left out.
-    """
-    scripts: dict[str, Path] = {}
-    builds: dict[str, Path] = {}
-    for name, path in paths.items():
-        if path.is_dir():
-            inside = _scripts_in_folder(path)
-        elif is_script(path):
-            inside = [path]
-        else:
-            inside = []
-        is_private = path.parent.name.startswith(".") or any(map(may_be_secret, [path, *inside]))  # ~/.kube/config
-        if inside and not is_private:
-            scripts |= {str(PurePosixPath(name, script.relative_to(path))): script for script in inside}
-        else:
-            builds[name] = path
-
-    def outside_uploads(entries: Mapping[str, Path]) -> dict[str, Path]:
-        above = {name: set(map(str, PurePosixPath(name).parents)) for name in entries}
-        return {name: path for name, path in entries.items() if above[name].isdisjoint(builds)}
-
-    return outside_uploads(scripts), outside_uploads(builds)
-
-
-def _scripts_in_folder(folder: Path) -> list[Path]:
-    """Returns the files in a folder if it holds only a few scripts, without links or dotfiles. Otherwise returns []."""
-    paths = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
-    are_plain = not any(path.is_symlink() or "/." in f"/{path.relative_to(folder)}" for path in paths)
-    return paths if len(paths) <= SCRIPTS_MAX and are_plain and all(map(is_script, paths)) else []
-
-
-def _files_below(folder: Path) -> Iterator[Path]:
-    """Yields the files and symbolic links below a folder in sorted order, without the folders that uploads ignore."""
-    for parent, folders, names in os.walk(folder):
-        folders[:] = sorted(name for name in folders if name not in IGNORED)
-        links = [name for name in folders if os.path.islink(os.path.join(parent, name))]
-        yield from (Path(parent, name) for name in sorted([*names, *links]))
-
-
 def _upload_key(name: str, number: int) -> str:
     """Returns the key in `[programs]` for the upload at the path `name`. `number` keeps generated keys unique.
 
@@ -240,32 +194,6 @@ def _link_command(label: str, name: str) -> str:
     folder = os.path.dirname(name)
     mkdir = f"mkdir -p -- {shlex.quote(folder)}; " if folder else ""
     return f"{mkdir}ln -sfn -- {{programs}}/{label} {shlex.quote(name)}"
-
-
-def pypi_programs(requirements: Sequence[str]) -> tuple[dict[str, dict[str, str]], dict[str, str | float]]:
-    """Converts `--pypi` requirements to (entries of `[programs]`, settings). Raises UsageError for an invalid one.
-
-    The version of the first package becomes the setting `version`.
-    """
-    entries: dict[str, dict[str, str]] = {}
-    settings: dict[str, str | float] = {}
-    for requirement in requirements:
-        package, equals, version = (part.strip() for part in requirement.partition("=="))
-        name = package.partition("[")[0]
-        if (
-            not package
-            or (equals and not version)
-            or any(programs.problems(Program(name, pypi=package, version=version)))
-        ):
-            raise UsageError(f"must be NAME or NAME==VERSION, not {requirement!r}", where=Option("pypi"))
-        if name in entries:
-            raise UsageError(f"{name} is given twice", where=Option("pypi"))
-        if not entries:
-            # The first package takes its version from the setting `version`, so that `bisect` can vary it.
-            settings["version"] = version
-            version = "{version}"
-        entries[name] = {"pypi": package} | ({"version": version} if version else {})
-    return entries, settings
 
 
 def _system_name(paths: Mapping[str, Path], start: str) -> str:

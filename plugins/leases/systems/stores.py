@@ -1,7 +1,7 @@
 """The lock services (*stores*) in which candidates keep a lease. docs/leases.md lists them.
 
 A lock service is an ordinary system, with a description of how candidates use it: `AsStoreTable`. A TOML system
-has that in its table `[as_store]`, and a system in Python in the file `as_store.toml` of its folder. Every key has a
+has that in its table `[as_store]`, and a system in Python in a file that it offers to "leases". Every key has a
 default, so any system can be a lock service. The files in `store_files` describe systems that we run only as lock
 services.
 
@@ -38,11 +38,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from onethrone.extension import offered, offers_to
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, System, SystemSettings
 from onethrone.harness.util.formats import toml
-from onethrone.plugins.compose.system import ComposeSystem
 from onethrone.plugins.system_files import schema
 from onethrone.plugins.system_files.commands_on_host import WORKING_DIRECTORY
 from onethrone.plugins.system_files.placeholders import fill
@@ -52,8 +52,6 @@ from onethrone.plugins.system_files.tables import AsStoreTable
 NONE = "none"
 FILES = Path(__file__).with_name("store_files")
 
-_TABLE_FILES = {file.parent.name: file for file in Path(__file__).parents[2].glob("*/as_store.toml")}
-"""The `as_store.toml` of each Python system that has one, by name. Its first line is a comment that describes it."""
 _DATABASES = ("mongodb", "patroni", "redis-sentinel")
 """The catalog's systems in which applications commonly keep their locks."""
 _WITHOUT_STORE = AsStoreTable(lease_s=4.0, failover_leases=2.0)
@@ -215,16 +213,21 @@ def without_servers(text: str) -> Store | None:
 
 def names() -> tuple[str, ...]:
     """Returns the names of the built-in lock services, followed by "none". Any other system can be one, too."""
-    return (*sorted({*_TABLE_FILES, *_own_files(), *_DATABASES}), NONE)
+    return (*sorted({*_table_files(), *_own_files(), *set(_DATABASES).intersection(registry.names())}), NONE)
 
 
 def describe(name: str) -> str:
     """Returns a one-line description of a built-in lock service."""
     if name == NONE:
         return "No lock service: the candidates talk to each other directly, as in VRRP."
-    if name in _TABLE_FILES:
-        return _TABLE_FILES[name].read_text(encoding="utf-8").splitlines()[0].removeprefix("# ")
+    if name in _table_files():
+        return _table_files()[name].read_text(encoding="utf-8").splitlines()[0].removeprefix("# ")
     return registry.load(_system_name(name)).__doc__ or name
+
+
+def _table_files() -> dict[str, Path]:
+    """Returns the `as_store.toml` of each Python system that offers one. Its first line describes it in a comment."""
+    return {name: offered(load, Path) for name, load in offers_to("leases").items()}
 
 
 def _own_files() -> dict[str, Path]:
@@ -244,7 +247,7 @@ def create(text: str, ensemble: Ensemble) -> Store:
     name = _system_name(spec.name)
     file = registry.file_of(name)
     table = schema.read(file).as_store if file else AsStoreTable()
-    if name in _TABLE_FILES:
+    if name in _table_files():
         table = _built_in_table(name)
     if len(ensemble.nodes) > 1 and not table.replicated:
         raise UsageError(
@@ -252,7 +255,9 @@ def create(text: str, ensemble: Ensemble) -> Store:
             remedy=Message("Leave out `stores` and ", Option("stores"), "."),
         )
     settings = _settings(name, spec, table.settings)
-    system = registry.create(name, settings, dataclasses.replace(ensemble, is_store=True, has_remote_clients=True))
+    system = registry.create(
+        name, settings, dataclasses.replace(ensemble, is_under_test=False, has_remote_clients=True)
+    )
     if system.profile().features.many_leaders:
         raise UsageError(
             f"{spec.name} cannot be used as a lock service, because it has a separate leader for each group",
@@ -260,7 +265,7 @@ def create(text: str, ensemble: Ensemble) -> Store:
         )
     if isinstance(system, TomlSystem):  # the table may depend on the settings, and on a first boot
         table = system.as_store
-    if isinstance(system, ComposeSystem) and system.member_system in _TABLE_FILES and table == AsStoreTable():
+    if isinstance(system, TomlSystem) and system.member_system in _table_files() and table == AsStoreTable():
         table = _built_in_table(system.member_system)
     profile = system.profile()
     ports = [port.number for port in sorted(profile.ports, key=lambda port: port.peers)]
@@ -270,7 +275,7 @@ def create(text: str, ensemble: Ensemble) -> Store:
 
 def _built_in_table(name: str) -> AsStoreTable:
     """Returns the parsed `as_store.toml` of a built-in system, which says how to use the system as a lock service."""
-    return msgspec.toml.decode(_TABLE_FILES[name].read_bytes(), type=AsStoreTable)
+    return msgspec.toml.decode(_table_files()[name].read_bytes(), type=AsStoreTable)
 
 
 def _system_name(store: str) -> str:

@@ -169,6 +169,7 @@ class LeaseSystem:
             client_port=self.store.table.port or 0,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             lease=terms,
+            why_no_upgrade="a lease-based election cannot be mixed with another release",
             election=THROUGH_LEASE,
             plugins=("leases",),
             parts=Parts(LeaseProfile(terms, candidates, self._traits(terms, store))),

@@ -25,7 +25,7 @@ import re2  # type: ignore[import-untyped]
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.logs import log_layout
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
-from onethrone.harness.systems.reports import CandidateReport, HostTime, ProcessStarted, ServerReport, UnreadableLine
+from onethrone.harness.systems.reports import HostTime, OpReport, ProcessStarted, ServerReport, UnreadableLine
 from onethrone.plugins.leases.systems.work_reports_on_host import NOT_ALONE, strip_escapes
 from onethrone.plugins.system_files import patterns
 from onethrone.plugins.system_files.commands_on_host import PREFIX
@@ -176,7 +176,7 @@ class CandidateLogParser:
                 yield from self._errors.report(WHEN_READ, signature_of(message), strip_escapes(line))
             elif not self._in_traceback and (text := _warning_in(strip_escapes(line))):
                 for report in self._warnings.report(WHEN_READ, signature_of(text), text):
-                    yield CandidateReport(WHEN_READ, "symptom", {"kind": "warning", "line": report.line})
+                    yield OpReport(WHEN_READ, "symptom", {"kind": "warning", "line": report.line})
             return
         try:
             record = msgspec.json.decode(line[len(PREFIX) :], type=_Record)
@@ -184,7 +184,7 @@ class CandidateLogParser:
             yield UnreadableLine(line[:LINE_MAX], "the record is corrupted")
             return
         if record.f == "ready":
-            yield CandidateReport(HostTime(record.until_ns), "ready", {"ready": record.ready})
+            yield OpReport(HostTime(record.until_ns), "ready", {"ready": record.ready})
         elif record.f is not None:
             yield self._report(record.f, record)
         elif record.started is not None:
@@ -208,7 +208,7 @@ class CandidateLogParser:
             return str(error["message"])
         return text if ends_traceback or _UNCAUGHT.match(text, 0, LINE_MAX) else None
 
-    def _report(self, f: Literal["act", "lead", "want"], record: _Record) -> CandidateReport:
+    def _report(self, f: Literal["act", "lead", "want"], record: _Record) -> OpReport:
         """Converts an `act`, `lead` or `want` record to a report, with its time window, token and collapsed count."""
         fields: dict[str, int] = {} if f == "lead" else {"window_ns": max(0, record.until_ns - record.since_ns)}
         if record.token is not None:
@@ -218,7 +218,7 @@ class CandidateLogParser:
         if record.last:
             fields["last"] = True
         process_ns = None if self._probed and f == "act" else self._process_ns
-        return CandidateReport(HostTime(record.until_ns), f, fields, process_ns)
+        return OpReport(HostTime(record.until_ns), f, fields, process_ns)
 
     def _problems(self, record: _Record) -> Iterator[ServerReport]:
         """Yields the report for a record about buffered output, a malformed line, a broken probe or an error."""

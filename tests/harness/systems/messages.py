@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import ServerNames, Symptom
 from onethrone.harness.systems.reports import HostTime, ServerReport, StateReport
-from onethrone.plugins.incidents.log_formats import ServerNames, Symptom
 
 Item = ServerReport | Symptom | ServerNames
 

@@ -9,13 +9,17 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.declarations.systems import SystemLoader, Unlisted
+from onethrone.extension import Named
 from onethrone.harness import UsageError
 from onethrone.harness.systems import conformance, registry
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone_system import Onethrone, OnethroneEvents
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, ProcessStopped, StateReport, UnreadableLine
+from onethrone.plugin import Plugin
 from onethrone.plugins.zookeeper.system import ZooKeeper
 from tests.support.paths import ROOT
+from tests.support.plugins import installed_plugins
 from tests.toys.claimant import Claimant
 
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}") for sid in (1, 2, 3)})
@@ -68,13 +72,23 @@ def test_a_plug_in_of_the_working_directory_is_found_by_the_installed_command(tm
     assert "tests.toys.claimant.Claimant" in loaded("mine:Mine", tmp_path, python_path=str(ROOT))
 
 
-@pytest.mark.slow
-def test_an_installed_plug_in_is_found_by_its_entry_point(tmp_path: Path) -> None:
-    about = tmp_path / "plugin-1.0.dist-info"
-    about.mkdir()
-    (about / "METADATA").write_text("Metadata-Version: 2.1\nName: plugin\nVersion: 1.0\n")
-    (about / "entry_points.txt").write_text(f"[{registry.GROUP}]\nclaimant = tests.toys.claimant:Claimant\n")
-    assert "tests.toys.claimant.Claimant" in loaded("claimant", tmp_path, python_path=f"{ROOT}:{tmp_path}")
+def test_an_installed_plug_in_is_found_by_its_entry_point() -> None:
+    systems = (Named("toy", lambda: Claimant), Unlisted("hidden-toy", lambda: Claimant))
+    with installed_plugins(Plugin(name="toys", summary="", systems=systems)):
+        assert registry.load("toy") is registry.load("hidden-toy") is Claimant
+        assert {"toy", "hidden-toy"}.intersection(registry.names()) == {"toy"}
+        assert [registry.plugins_of(name) for name in ("toy", "onethrone", "a.b:C")] == [("toys",), (), ()]
+    registry.load.cache_clear()
+
+
+def test_a_loader_takes_the_files_that_have_its_key(tmp_path: Path) -> None:
+    (tmp_path / "toy.toml").write_text("toy = true")
+    (tmp_path / "other.toml").write_text("start = 'true'")
+    loader = SystemLoader(noun="toy file", load=lambda _: Claimant, key="toy", names_in_folder=("toy.toml",))
+    with installed_plugins(Plugin(name="toys", summary="", system_loaders=(loader,))):
+        file = registry.file_in_folder(str(tmp_path))
+        assert (registry.load(file), registry.plugins_of(file)) == (Claimant, ("toys",))
+        assert "toys" not in registry.plugins_of(str(tmp_path / "other.toml"))
 
 
 def test_only_a_system_whose_core_the_simulator_runs_is_simulated() -> None:

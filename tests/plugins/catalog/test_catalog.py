@@ -10,8 +10,7 @@ import pytest
 
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node
-from onethrone.plugins import catalog
-from onethrone.plugins.system_files import schema
+from onethrone.plugins.system_files import catalog, schema
 from tests.harness.systems.excerpts import LOGS, create, reports, states_of
 
 FILES = list(catalog.systems().values())
@@ -29,7 +28,7 @@ def test_a_file_is_a_short_and_valid_example(file: Path) -> None:
         assert create(catalog.name_of(file), count).server(f"n{count}").read_files()
 
 
-@pytest.mark.parametrize("script", sorted(catalog.FOLDER.glob("*/[a-z]*_*.py")), ids=lambda script: script.name)
+@pytest.mark.parametrize("script", sorted(FILES[0].parents[1].glob("*/[a-z]*_*.py")), ids=lambda script: script.name)
 def test_a_script_is_used_and_has_the_syntax_of_python_3_9(script: Path) -> None:
     assert any(f'"{script.name}"' in file.read_text() for file in script.parent.glob("*.toml"))
     ast.parse(script.read_text(), feature_version=(3, 9))

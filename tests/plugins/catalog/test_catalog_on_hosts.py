@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
-from onethrone.plugins import catalog
+from onethrone.plugins.system_files import catalog
 from tests.support.lab_runs import longest_stall_s, uncertain_reasons
 from tests.support.paths import ROOT
 

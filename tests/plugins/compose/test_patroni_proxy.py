@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from onethrone.plugins import catalog
+from onethrone.plugins.system_files import catalog
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,9 @@ import pytest
 
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import ServerNames
 from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, ReportedError, UnreadableLine
 from onethrone.plugins.etcd.log import EtcdLog
-from onethrone.plugins.incidents.log_formats import ServerNames
 from tests.harness.systems.messages import names, read, states, symptoms
 
 FOLLOWS = "raft.node: a1 elected leader c3 at term 7"

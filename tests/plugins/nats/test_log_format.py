@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from onethrone.harness.systems.logs.log_formats import ServerNames
 from onethrone.harness.systems.reports import GroupCreated, ProcessStopped, StateReport
-from onethrone.plugins.incidents.log_formats import ServerNames
 from tests.harness.systems.messages import names, read, states, symptoms
 
 LEADS = "JetStream cluster new stream leader for 'APP > ORDERS'"

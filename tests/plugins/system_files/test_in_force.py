@@ -18,8 +18,9 @@ from onethrone import on_host
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
+from onethrone.harness.systems.script import Script
 from onethrone.plugins.attach import script_on_host
-from onethrone.plugins.attach.system import RunningServer, Script, SupportsAttach
+from onethrone.plugins.attach.system import RunningServer, SupportsAttach
 from onethrone.plugins.compose import knowledge
 from onethrone.plugins.images.containers import Container, Service
 from onethrone.plugins.system_files import commands_on_host, in_force, schema

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import LogFormat, ServerNames, Symptom
 from onethrone.harness.systems.reports import (
     GroupCreated,
     HostTime,
@@ -21,7 +22,6 @@ from onethrone.harness.systems.reports import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.plugins.incidents.log_formats import LogFormat, ServerNames, Symptom
 from onethrone.plugins.system_files import log_format, schema
 from onethrone.plugins.system_files.patterns import JsonPattern, PatternSet, Text
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.declarations.systems import InstalledFile
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.jobs.host_run import compact
 from onethrone.harness.cli import main
@@ -19,7 +20,9 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble
+from onethrone.plugin import Plugin
 from onethrone.plugins.system_files.schema import read
+from tests.support.plugins import installed_plugins
 
 THING = """# A thing that elects a leader.
 start = '''thingd {index}/{count} '{"w": {w}}' ${w} ${host} {fast} {flags}'''
@@ -191,10 +194,10 @@ def test_an_untrusted_run_cannot_make_the_listing_print_your_files(thing: Path, 
 
 
 @pytest.fixture
-def catalog(thing: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setitem(registry._catalog(), "thing", thing)
+def catalog(thing: Path) -> Iterator[None]:
     registry.load.cache_clear()
-    yield
+    with installed_plugins(Plugin(name="things", summary="", systems=(InstalledFile("thing", thing),))):
+        yield
     registry.load.cache_clear()
 
 

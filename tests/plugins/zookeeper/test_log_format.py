@@ -10,8 +10,8 @@ import pytest
 
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import ServerNames
 from onethrone.harness.systems.reports import ReportedError, UnreadableLine
-from onethrone.plugins.incidents.log_formats import ServerNames
 from tests.harness.systems.messages import Item, names, read, states, symptoms
 from tests.plugins.zookeeper.log_lines import LEADER, LEARNER, PEER, Server, elected, phase, supported, vote
 

@@ -11,8 +11,8 @@ from itertools import permutations
 import pytest
 
 from onethrone.harness.systems.logs.log_envelopes import parse_record
+from onethrone.harness.systems.logs.log_formats import Timestamp
 from onethrone.harness.systems.logs.log_timestamps import read_time, with_year
-from onethrone.plugins.incidents.log_formats import Timestamp
 
 MS = 10**6
 HOUR = 3_600_000 * MS

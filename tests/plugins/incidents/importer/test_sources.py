@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
+from onethrone.harness.systems.logs.log_formats import Record
 from onethrone.plugins.incidents.importer import log_text, source_file, sources
 from onethrone.plugins.incidents.importer.sources import open_sources
-from onethrone.plugins.incidents.log_formats import Record
 
 TRACE = "java.io.EOFException\n\tat a.B.c(B.java:1)\n\tat a.B.d(B.java:2)\n"
 

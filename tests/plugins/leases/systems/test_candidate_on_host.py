@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness.systems.interface import Node
-from onethrone.harness.systems.reports import CandidateReport, ProcessStarted, ServerReport, UnreadableLine
+from onethrone.harness.systems.reports import OpReport, ProcessStarted, ServerReport, UnreadableLine
 from onethrone.plugins.leases.systems import candidate
 from onethrone.plugins.leases.systems.candidate import CandidateSpec
 from tests.support.injectors import DIRECTORY, Ensemble, ensemble, wait_for
@@ -61,8 +61,8 @@ class Running:
         parser = self.candidate.parser()
         return [report for line in self.lines for report in parser.parse(line)]
 
-    def ops(self, f: str = "act") -> list[CandidateReport]:
-        return [report for report in self.reports() if isinstance(report, CandidateReport) and report.f == f]
+    def ops(self, f: str = "act") -> list[OpReport]:
+        return [report for report in self.reports() if isinstance(report, OpReport) and report.f == f]
 
     def starts(self) -> int:
         return sum(isinstance(report, ProcessStarted) for report in self.reports())
@@ -99,7 +99,7 @@ def python(script: str) -> str:
     return f"python3 -c {shlex.quote(script)}"
 
 
-def earliest_ns(report: CandidateReport) -> int:
+def earliest_ns(report: OpReport) -> int:
     return int((report.at.host_ns or 0) - report.fields["window_ns"])
 
 
@@ -127,7 +127,7 @@ def test_it_has_a_terminal_its_files_and_its_environment(hosts: Ensemble) -> Non
     wait_for(lambda: "\ufffd" in run.lines, "its last line")
     run.end()
     assert {"nobody says hello", "WANT", "ACTIVE"} <= {*run.lines}
-    ops = [(report.f, report.fields.get("token")) for report in run.reports() if isinstance(report, CandidateReport)]
+    ops = [(report.f, report.fields.get("token")) for report in run.reports() if isinstance(report, OpReport)]
     assert ops == [("want", None), ("lead", 31), ("act", 2**64 - 1)]
     assert [report.line for report in run.unreadable()] == ["ACT seven"]
 

@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.checker.history.op import Op, encode
 from onethrone.harness.runs.servers.intake import BEFORE_STOP_NS, ReportOrder
-from onethrone.harness.systems.reports import CandidateReport, ReportedError, UnreadableLine
+from onethrone.harness.systems.reports import OpReport, ReportedError, UnreadableLine
 from onethrone.plugins.leases.systems import work_reports
 from onethrone.plugins.leases.systems.work_reports_on_host import (
     SECOND,
@@ -239,7 +239,7 @@ def test_ten_candidates_at_100_work_reports_a_second_add_less_than_a_megabyte_an
     ops = [
         Op(10**6, campaign_ns, "n10", "info", report.f, dict(report.fields), 100 * campaign_ns, 10 * MS)
         for report in reports
-        if isinstance(report, CandidateReport)
+        if isinstance(report, OpReport)
     ]
     assert sum(op.value.get("folded", 0) + 1 for op in ops) == minutes * 6000 - 1
     assert 10 * sum(len(encode(op)) for op in ops) * 60 / minutes < 500_000
@@ -252,8 +252,8 @@ def test_the_parser_tells_a_process_from_what_it_left_behind() -> None:
     _, own, orphan, error, damaged = (
         report for line in (*lines, "E lost", f"{PREFIX}{{") for report in parser.parse(line)
     )
-    assert isinstance(own, CandidateReport)
-    assert isinstance(orphan, CandidateReport)
+    assert isinstance(own, OpReport)
+    assert isinstance(orphan, OpReport)
     assert (own.process_ns, orphan.process_ns, own.fields) == (5, None, {"window_ns": 3})
     assert (type(error), type(damaged)) == (ReportedError, UnreadableLine)
 
@@ -288,9 +288,7 @@ def test_exceptions_are_errors_without_a_pattern() -> None:
 )
 def test_a_warning_is_a_symptom_and_no_error(line: str, message: str | None) -> None:
     reports = list(work_reports.CandidateLogParser().parse(line))
-    assert [report.fields["line"] for report in reports if isinstance(report, CandidateReport)] == [message][
-        : bool(message)
-    ]
+    assert [report.fields["line"] for report in reports if isinstance(report, OpReport)] == [message][: bool(message)]
     assert not any(isinstance(report, ReportedError) for report in reports)
 
 

@@ -1,7 +1,7 @@
-"""Finds the files on this machine that a candidate's command needs, so that `--candidate` can send them to the hosts.
+"""Finds the files on this machine that a user's command needs, so that they can be sent to the hosts.
 
-A candidate runs in an empty folder on another host. We rebuild there the part of the current directory
-that its command uses, so relative paths keep working. A path outside the current directory is replaced by its name.
+The command runs in an empty folder on another host. We rebuild there the part of the current directory
+that it uses, so relative paths keep working. A path outside the current directory is replaced by its name.
 
 The rules:
 
@@ -19,12 +19,13 @@ The rules:
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
 import shlex
 import shutil
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Iterator, Mapping
+from pathlib import Path, PurePosixPath
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.packages import uploads
@@ -34,6 +35,8 @@ from onethrone.harness.util.filesystem.saved_copies import text_of
 
 PATHS_MAX = 200
 """Once this many paths are collected, the files that scripts mention are no longer added."""
+SCRIPTS_MAX = 20
+"""Maximum number of scripts in a folder that goes in `[files]`. A larger folder becomes an upload."""
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 _ON_HOSTS = re.compile(r"/(usr|s?bin|lib\w*|etc|opt|dev|proc|sys|run|var(?!/tmp))(/|\Z)")
@@ -208,3 +211,45 @@ def _for_javascript(script: Path, root: Path) -> Iterator[Path]:
     if script.suffix in JAVASCRIPT:
         folders = [folder for folder in script.parents if folder.is_relative_to(root)]
         yield from (folder / name for folder in folders for name in _BESIDE_JAVASCRIPT if (folder / name).exists())
+
+
+def split_scripts_and_uploads(paths: Mapping[str, Path]) -> tuple[dict[str, Path], dict[str, Path]]:
+    """Splits the required paths into (scripts for `[files]`, uploads), each keyed by its path on the hosts.
+
+    Possible secrets always become uploads. A path inside an uploaded folder is left out.
+    """
+    scripts: dict[str, Path] = {}
+    builds: dict[str, Path] = {}
+    for name, path in paths.items():
+        if path.is_dir():
+            inside = _scripts_in_folder(path)
+        elif is_script(path):
+            inside = [path]
+        else:
+            inside = []
+        is_private = path.parent.name.startswith(".") or any(map(may_be_secret, [path, *inside]))  # ~/.kube/config
+        if inside and not is_private:
+            scripts |= {str(PurePosixPath(name, script.relative_to(path))): script for script in inside}
+        else:
+            builds[name] = path
+
+    def outside_uploads(entries: Mapping[str, Path]) -> dict[str, Path]:
+        above = {name: set(map(str, PurePosixPath(name).parents)) for name in entries}
+        return {name: path for name, path in entries.items() if above[name].isdisjoint(builds)}
+
+    return outside_uploads(scripts), outside_uploads(builds)
+
+
+def _scripts_in_folder(folder: Path) -> list[Path]:
+    """Returns the files in a folder if it holds only a few scripts, without links or dotfiles. Otherwise returns []."""
+    paths = list(itertools.islice(_files_below(folder), SCRIPTS_MAX + 1))
+    are_plain = not any(path.is_symlink() or "/." in f"/{path.relative_to(folder)}" for path in paths)
+    return paths if len(paths) <= SCRIPTS_MAX and are_plain and all(map(is_script, paths)) else []
+
+
+def _files_below(folder: Path) -> Iterator[Path]:
+    """Yields the files and symbolic links below a folder in sorted order, without the folders that uploads ignore."""
+    for parent, folders, names in os.walk(folder):
+        folders[:] = sorted(name for name in folders if name not in uploads.IGNORED)
+        links = [name for name in folders if os.path.islink(os.path.join(parent, name))]
+        yield from (Path(parent, name) for name in sorted([*names, *links]))
