@@ -37,10 +37,19 @@ def _published_ports() -> object:
     return PUBLISHED_PORTS
 
 
+def _file_kind() -> object:
+    from onethrone.plugins.compose.file_kind import ComposeFileKind
+
+    return ComposeFileKind()
+
+
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
-    offers=(Offer("applications", "compose", _published_ports),),
+    offers=(
+        Offer("onethrone system", "compose", _file_kind),
+        Offer("applications", "compose", _published_ports),
+    ),
     system_loaders=(
         SystemLoader(
             noun="Compose file",

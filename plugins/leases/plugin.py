@@ -46,10 +46,19 @@ def _op_report() -> object:
     return OpReport
 
 
+def _file_kind() -> object:
+    from onethrone.plugins.leases.file_kind import LeaseFileKind
+
+    return LeaseFileKind()
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
-    offers=(Offer("onethrone.systems", "CandidateReport", _op_report),),
+    offers=(
+        Offer("onethrone system", "leases", _file_kind),
+        Offer("onethrone.systems", "CandidateReport", _op_report),
+    ),
     system_loaders=(
         SystemLoader(
             noun="lease file",

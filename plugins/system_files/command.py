@@ -44,9 +44,8 @@ from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal import progress
-from onethrone.plugins.leases import candidate_options
 from onethrone.plugins.leases.systems.file import default_hosts
-from onethrone.plugins.leases.systems.from_options import CandidateOptions
+from onethrone.plugins.system_files.file_kinds import all_kinds, kind_of
 
 if TYPE_CHECKING:
     from onethrone.plugins.system_files.system_check.check import SystemCheck
@@ -56,6 +55,7 @@ SERVERS = 3
 LAB = f"lab:{SERVERS}"
 NETWORK = "10.42.0"
 """The address prefix that servers are assumed to have, as in a lab."""
+_KEYWORDS = [keyword for kind in all_kinds() for keyword in kind.keywords]
 
 
 @click.group()
@@ -82,7 +82,7 @@ def system() -> None:
     help="Start from a copy of this built-in system and its client, or from the services in this Compose file.",
     shell_complete=complete_system,
 )
-@flags(*candidate_options.KEYWORDS)
+@flags(*_KEYWORDS)
 def init(path: Path | None, source: str | None, options: Options) -> int:
     """Write a commented system file for you to fill in. Existing files are never overwritten.
 
@@ -99,34 +99,15 @@ def init(path: Path | None, source: str | None, options: Options) -> int:
     """
     from onethrone.plugins.system_files import scaffold
 
-    if options:
-        return _init_candidates(path, source, candidate_options.candidates_of(options))
-    if source and notation.is_compose_file(compose := registry.file_in_folder(source)):
-        from onethrone.plugins.compose.first_boot import known_members
-
-        file, hosts = scaffold.create_for_compose(path, Path(compose), known_members(Path(compose).absolute()))
-        click.echo(f"Wrote {file}.\nReview `members`, and fill in what Onethrone could not detect. Then try it:")
-        click.echo(f"  onethrone system check {shlex.quote(str(file))} --hosts {hosts}")
-        return exit_codes.PASSED
+    for kind in all_kinds():
+        if file := kind.write(path, source, options):
+            click.echo(f"Wrote {file.path}.\n{file.advice}")
+            click.echo(f"  onethrone system check {shlex.quote(str(file.path))} --hosts {file.hosts}")
+            return exit_codes.PASSED
     written = scaffold.create(path, source)
     click.echo(f"Wrote {', '.join(map(str, written))}.")
     click.echo("Edit it as needed, then try it:" if source else "Fill in `start`, then see what the servers log:")
     click.echo(f"  onethrone system check {shlex.quote(str(written[0]))} --hosts lab:3")
-    return exit_codes.PASSED
-
-
-def _init_candidates(path: Path | None, source: str | None, options: CandidateOptions) -> int:
-    """Writes the system file of a lease test for `system init`, prints the next step, and returns exit code 0."""
-    from onethrone.plugins.system_files import scaffold
-
-    if source:
-        raise UsageError("--from copies an existing system, so it cannot be combined with --store or --candidate")
-    if not options.store or options.pypi or options.uploads or options.probe:
-        candidate_options.require_both(options)
-    written, hosts = scaffold.create_for_lease(path, options)
-    click.echo(f"Wrote {written}.")
-    click.echo("Edit it as needed, then try it:" if options.candidate else "Fill in `start`, then try it:")
-    click.echo(f"  onethrone system check {shlex.quote(str(written))} --hosts {hosts}")
     return exit_codes.PASSED
 
 
@@ -145,7 +126,7 @@ def _init_candidates(path: Path | None, source: str | None, options: CandidateOp
     "yes_i_own_these_hosts",
     "settings",
     "start_timeout_s",
-    *candidate_options.KEYWORDS,
+    *_KEYWORDS,
     hosts=HOSTS_HELP,
     faults="Inject only these faults. Choose from kill, partition, step-down and replace-member.",
 )
@@ -218,12 +199,12 @@ def check(
     text = _system_to_check(name, options)
     lab = default_hosts(text, changes)
     plan = with_settings(system_option.apply(source_plan(None, None, hosts or lab or LAB)[0], text, where=""), changes)
-    words = candidate_options.command_line_words(candidate_options.candidates_of(options))
+    words = [word for kind in all_kinds() for word in kind.arguments(options)]
     system_arguments = shlex.join(
         [*filter(None, [name]), *words, *(word for change in changes for word in ("--set", change))]
     )
-    if registry.is_lease(plan.system) and (log_paths or poll):
-        raise UsageError("a candidate's log patterns can only be tried in a run", remedy=f"Use --hosts {lab} instead.")
+    if (log_paths or poll) and (why := kind_of(registry.plugins_of(plan.system)).why_no_logs):
+        raise UsageError(why, remedy=f"Use --hosts {lab} instead.")
     if hosts:
         plan = checks.check(overridden(plan, options), "")
         plan = with_consent(plan.replace(name=f"{system_of(plan).profile().name}-check"), options)
@@ -244,7 +225,7 @@ def check(
 
 def _system_to_check(name: str | None, options: Options) -> str:
     """Returns the system that the argument `name` or the --store options describe, in the notation of --system."""
-    if not name and options.keys().isdisjoint(candidate_options.KEYWORDS):
+    if not name and options.keys().isdisjoint(_KEYWORDS):
         raise click.UsageError(
             "Pass a system file or a system name, or use --store and --candidate.", click.get_current_context()
         )
@@ -279,10 +260,7 @@ def _validate(plan: Plan, system_arguments: str, as_json: bool) -> int:
         f"{spec.guarantee} ({'always' if spec.kind == 'always' else f'within {spec.deadline_s:g} s'})"
         for spec in enforced
     ]
-    if lease := profile.lease:
-        assumed = " (assumed)" if lease.assumed else ""
-        click.echo(f"lock service: {lease.store}, with a lease of {lease.duration_s:g} s{assumed}")
-    for line in profile.assumptions:
+    for line in (*kind_of(profile.plugins).describe(profile), *profile.assumptions):
         click.echo(line)
     if not profile.provisional:
         unenforced = [spec.guarantee for spec in guarantees if spec.kind == "reported"]
@@ -308,7 +286,7 @@ def _check_on_hosts(
     next_steps = [f"Next: onethrone run {system_flag}{system_arguments} {host_arguments}"]
     if result.problems:
         again = f"To try other patterns on the same logs: onethrone system check {system_arguments} --log {folder}"
-        next_steps = [] if system_of(plan).profile().lease else [again]
+        next_steps = [] if kind_of(registry.plugins_of(plan.system)).why_no_logs else [again]
     is_brief = result.exit_code == exit_codes.PASSED and not progress.current().verbose
     exit_code = _print(result, as_json, [f"The run and its logs are in {folder}.", *next_steps], is_brief)
     if outcome.repair:

@@ -26,8 +26,8 @@ from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.failover_times.rounds import read_rounds
-from onethrone.plugins.leases.system_check import check_candidates
 from onethrone.plugins.system_files import explain
+from onethrone.plugins.system_files.file_kinds import kind_of
 from onethrone.plugins.system_files.system_check import smoke_run
 from onethrone.plugins.system_files.system_check.findings import Finding, format_findings
 from onethrone.plugins.system_files.system_check.logs import ExplainedLine, LogCheck, Logs
@@ -122,8 +122,9 @@ def check_on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[Syste
     folder, ops = outcome.folder.path, list(history.read(outcome.folder.path))
     nodes = nodes_of_run(folder)
     system = system_on(plan, nodes)
-    if system.profile().lease:
-        return _candidates_result(ops, outcome, system), outcome
+    own_findings = kind_of(system.profile().plugins).check_run(ops, outcome, system.profile())
+    if own_findings is not None:
+        return _result_without_logs(ops, outcome, own_findings), outcome
     log_check = LogCheck(system, list(nodes), logs_of_run(folder, system, nodes))
     findings = list(log_check.findings())
     if not smoke_run.began(ops):
@@ -150,9 +151,8 @@ def check_on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[Syste
     return result, outcome
 
 
-def _candidates_result(ops: Sequence[history.Op], outcome: RunOutcome, system: System) -> SystemCheck:
-    """Returns the result of checking a system of lease candidates, based on its short run."""
-    findings = list(check_candidates(ops, outcome, system.profile()))
+def _result_without_logs(ops: Sequence[history.Op], outcome: RunOutcome, findings: list[Finding]) -> SystemCheck:
+    """Returns the result for a kind of file that checks its short run itself."""
     exit_code = (
         exit_codes.INCONCLUSIVE if any(finding.level == "problem" for finding in findings) else exit_codes.PASSED
     )

@@ -33,6 +33,7 @@ from onethrone.nemesis.faults import BACKENDS, CONVERGED, FaultSpec
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.failover_times.rounds import Round
+from onethrone.plugins.system_files.file_kinds import kind_of
 from onethrone.plugins.system_files.system_check.findings import Finding, Level
 
 KILL, PARTITION, STEP_DOWN = "f1", "f2", "f3"
@@ -68,7 +69,7 @@ def start_limit_s(plan: Plan) -> float | None:
     """
     system = system_of(plan)
     profile, has_container = system.profile(), any(system.server(host).sandbox for host in host_names(plan))
-    if plan.time.boot_limit_s or profile.lease or profile.services or has_container:
+    if plan.time.boot_limit_s or kind_of(profile.plugins).only_kills or profile.services or has_container:
         return plan.time.boot_limit_s
     return declared_s(profile)
 
@@ -83,7 +84,8 @@ def schedule_for(system: System, hosts: Sequence[str], *, has_spares: bool = Fal
         FaultSpec(KILL, "kill", 0, for_s=1.0, targets="leader", until=CONVERGED),
         FaultSpec(PARTITION, "partition", 0, for_s=detect_s, targets="leader", shape="isolate", until=CONVERGED),
     ]
-    if system.profile().lease:  # a partition would test the program itself, not its description
+    kind = kind_of(system.profile().plugins)
+    if kind.only_kills:
         del faults[1:]
     elif all(system.server(host).step_down for host in hosts):
         faults.append(FaultSpec(STEP_DOWN, "step-down", 0, for_s=1.0, targets="leader"))
@@ -97,14 +99,18 @@ def schedule_for(system: System, hosts: Sequence[str], *, has_spares: bool = Fal
         majority_recovery_s=GAP_S,
         full_recovery_s=GAP_S,
         until=CONVERGED,
-        lease_time_s=system.profile().lease_time_s,
+        lease_time_s=kind.time_unit_s(system.profile()),
     )
 
 
 def _replacements(system: System, hosts: Sequence[str], has_spares: bool) -> Iterator[FaultSpec]:
     """Yields a `replace-member` fault for each role in which a server can join, if the system supports it."""
     profile, rules = system.profile(), system.server(hosts[0]).membership
-    if rules is None or profile.lease or not all(system.server(host).membership for host in hosts):
+    if (
+        rules is None
+        or kind_of(profile.plugins).only_kills
+        or not all(system.server(host).membership for host in hosts)
+    ):
         return
     onto = "spare" if has_spares and not profile.fixed_hosts else "same"
     if onto == "same" and not rules.same_host:
