@@ -7,7 +7,7 @@ permissions:
   contents: read
 
 env:
-  # Onethrone is not on PyPI. Set this to a checkout, a wheel, or git+URL@COMMIT.
+  # Onethrone is not on PyPI. Set this to the path of a checkout or a wheel.
   ONETHRONE_SOURCE: ./vendor/onethrone
 
 jobs:
@@ -26,7 +26,7 @@ jobs:
       - name: Install Onethrone
         run: |
           python3 -m venv .venv
-          .venv/bin/pip install pytest "$ONETHRONE_SOURCE"
+          .venv/bin/pip install pytest "${ONETHRONE_SOURCE}[all]"
       - name: Inject a minute of faults
         run: |
           .venv/bin/onethrone run --system etcd --hosts lab:3 --time-limit 60 \

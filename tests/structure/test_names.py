@@ -1,7 +1,4 @@
-"""The one layering rule that import-linter cannot state: only an interface's package names its implementations.
-
-The other rules are contracts in pyproject.toml, and `make check` runs them.
-"""
+"""The core does not know its plug-ins by name: not in an identifier, and not in a comparison."""
 
 from __future__ import annotations
 
@@ -12,9 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.paths import CORE
+from tests.support.paths import CORE, ROOT
 
-ROOT = Path(__file__).parents[1]
 
 INTERFACE_PACKAGES = ("harness/systems/", "harness/hosts/provision/")
 """Only here may a system or a kind of host be asked for by its name."""
@@ -92,3 +88,30 @@ def test_outside_the_interfaces_nothing_depends_on_the_name_of_a_system_or_a_kin
 )
 def test_every_way_to_depend_on_a_name_is_noticed(text: str) -> None:
     assert list(keyed_by(ast.parse(text), {"zookeeper", "lab"}))
+
+
+FEATURE_WORDS = re.compile(
+    "pods?|kube.*|helm|leases?|compose|applications?|attach(ed|ing)?|incidents?|dask|conda|pypi"
+    "|etcd|nats|patroni|redis|sentinels?|postgres(ql)?|mongodb|pysyncobj|rabbitmq|consul|nomad|vault|ovsdb|kafka"
+)
+
+
+def feature_identifiers(tree: ast.AST) -> set[str]:
+    values = [getattr(node, key, None) for node in ast.walk(tree) for key in ("id", "attr", "name", "arg", "asname")]
+    return {
+        name
+        for name in {value for value in values if isinstance(value, str)}
+        if any(FEATURE_WORDS.fullmatch(word.lower()) for word in re.findall("[A-Z]+(?![a-z])|[A-Z]?[a-z]+", name))
+    }
+
+
+def test_a_feature_is_recognized_only_as_a_whole_word() -> None:
+    tree = ast.parse("def f(in_pods, podman, release): return run.lease or ComposeFile(MAX_INCIDENTS)")
+    assert feature_identifiers(tree) == {"in_pods", "lease", "ComposeFile", "MAX_INCIDENTS"}
+
+
+@pytest.mark.slow
+def test_no_identifier_in_the_core_mentions_a_feature() -> None:
+    files = [file for file in sources(*CORE, "onethrone") if not file.match("_old_*")]
+    found = {relative_path(file): feature_identifiers(tree_of(file)) for file in files}
+    assert {file: names for file, names in found.items() if names} == {}

@@ -1,0 +1,1 @@
+"""The rules that keep the core small, and the plug-ins independent (docs/architecture.md)."""

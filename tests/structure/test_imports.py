@@ -1,0 +1,73 @@
+"""What plug-ins may import. These contracts follow from the declarations, so pyproject.toml cannot state them.
+
+The graph includes imports inside functions, and imports for type checking.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+
+import grimp
+import pytest
+
+from onethrone import extension
+from onethrone.harness.hosts.provision import registry
+from onethrone.plugin import Plugin
+from tests.support.paths import ROOT
+
+PLUGINS = "onethrone.plugins"
+POINTS = [field.name for field in dataclasses.fields(Plugin)[len(dataclasses.fields(extension.Declaration)) :]]
+
+Imports = list[tuple[str, str]]
+
+
+@pytest.fixture(scope="module")
+def imports() -> Imports:
+    """Every import within Onethrone, as (importer, imported)."""
+    graph = grimp.build_graph("onethrone", cache_dir=None)
+    return sorted(
+        (module, other) for module in graph.modules for other in graph.find_modules_directly_imported_by(module)
+    )
+
+
+def owner_of(module: str) -> str | None:
+    return module.split(".")[2] if module.startswith(f"{PLUGINS}.") else None
+
+
+def test_every_folder_is_an_installed_plug_in() -> None:
+    assert extension.unusable() == {}
+    assert {file.parent.name for file in ROOT.glob("plugins/*/__init__.py")} <= extension.installed().keys()
+
+
+def test_the_core_imports_no_plug_in(imports: Imports) -> None:
+    assert [(module, other) for module, other in imports if owner_of(other) and not owner_of(module)] == []
+
+
+def test_a_plug_in_imports_only_the_plug_ins_that_it_declares(imports: Imports) -> None:
+    undeclared = []
+    for module, other in imports:
+        if (name := owner_of(module)) and owner_of(other):
+            plugin = extension.installed()[name]
+            if owner_of(other) not in (name, *plugin.needs, *plugin.extends):
+                undeclared.append((module, other))
+    assert undeclared == []
+
+
+def test_plug_ins_import_only_the_documented_modules_of_the_core(imports: Imports) -> None:
+    documented = re.findall(r"^\| `([\w.]+)`", (ROOT / "docs/public-modules.md").read_text(), re.MULTILINE)
+    public = {"onethrone", *(f"onethrone.{name.removeprefix('onethrone.')}" for name in documented)}
+    of_core = [(module, other) for module, other in imports if owner_of(module) and not owner_of(other)]
+    assert [(module, other) for module, other in of_core if other not in public] == []
+
+
+def test_there_are_at_most_twenty_extension_points() -> None:
+    assert len(POINTS) <= 20
+
+
+@pytest.mark.parametrize("point", POINTS)
+def test_an_extension_point_has_two_users(point: str) -> None:
+    users = {name for name, _ in extension.ExtensionPoint[object](point).installed()}
+    if point == "hosts":  # labs, containers and VMs implement it, and they belong to the core
+        users.update(registry.schemes())
+    assert len(users) >= 2
