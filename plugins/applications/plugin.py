@@ -63,10 +63,19 @@ def _routed_client() -> object:
     return RoutedClient
 
 
+def _services_in_pods() -> object:
+    from onethrone.plugins.applications.kubernetes import SERVICES
+
+    return SERVICES
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
-    offers=(Offer("onethrone.systems", "Application", _routed_client),),
+    offers=(
+        Offer("kubernetes", "applications", _services_in_pods),
+        Offer("onethrone.systems", "Application", _routed_client),
+    ),
     plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
     history=(_history,),
     checks=(_checks,),

@@ -28,22 +28,13 @@ from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.workloads.interface import Clients, Connect
+from onethrone.plugins.attach.client_setup import LOGINS_MAX, Login, Servers
 from onethrone.plugins.attach.system import PORTS_MAX, RunningServer
 from onethrone.plugins.images.containers import Service
 from onethrone.plugins.system_files import catalog, schema
 from onethrone.plugins.system_files.tables import AssumedTable, ImportsTable, SystemFile
 
-Servers = Mapping[str, RunningServer]
-"""Running servers, by service name."""
-
-Login = Mapping[str, str]
-"""The credentials that a client sends, with the field names that its system uses."""
-
 LOCKED = "the servers require TLS, or a password that is not in the Compose file"
-LOGIN_S = 10.0
-"""Maximum seconds to try one login."""
-LOGINS_MAX = 8
-"""Maximum number of logins that are tried."""
 FILES_MAX = 32
 """The maximum number of files in a mounted folder that are searched for logins."""
 
@@ -71,9 +62,6 @@ class Knowledge(NamedTuple):
     """The file from which its commands on a host read the login, as JSON."""
     setting_names: Mapping[str, str] = MappingProxyType({})
     """By setting, its name in the servers' own configuration.  Messages use that name."""
-    prepare_pods: Callable[[Servers, Connect], Callable[[Any], Clients] | None] = lambda *_: None
-    """Makes sure that the built-in clients can write to servers in Kubernetes pods, or raises UsageError. It can
-    connect to the first server. It may return a function that adapts the clients, for example with a login."""
 
 
 @cache

@@ -55,10 +55,10 @@ from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.attach import system as attached
+from onethrone.plugins.attach.client_setup import Login
 from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.compose import guess, knowledge
 from onethrone.plugins.compose.file import Project
-from onethrone.plugins.compose.knowledge import Login
 from onethrone.plugins.compose.log import MemberLogParser, MemberNames
 from onethrone.plugins.compose.specs import from_compose, startup_of
 from onethrone.plugins.images.containers import Container, Service

@@ -1,31 +1,18 @@
-"""Detects the settings, ports and credentials of an etcd cluster that runs from a Compose file, or in pods."""
+"""Detects the settings, ports and credentials of an etcd cluster that runs from a Compose file."""
 
 import json
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing
-from functools import partial
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
-from onethrone.harness.util import masking
-from onethrone.harness.workloads.interface import ClientError, Connect
-from onethrone.plugins.attach.system import ClientsLockedOut
-from onethrone.plugins.compose.knowledge import (
-    LOCKED,
-    LOGIN_S,
-    Knowledge,
-    Login,
-    Servers,
-    logged_by_each,
-    text_of,
-    without_deadlines,
-)
+from onethrone.plugins.attach.client_setup import Login, Servers
+from onethrone.plugins.compose.knowledge import LOCKED, Knowledge, logged_by_each, text_of, without_deadlines
 from onethrone.plugins.etcd import attach
 from onethrone.plugins.etcd.client import EtcdClients
+from onethrone.plugins.etcd.client_setup import logins_in
 from onethrone.plugins.etcd.settings import SERVER_NAMES
 from onethrone.plugins.images.containers import Service
 from onethrone.plugins.system_files.tables import AssumedTable
@@ -75,49 +62,13 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
 
 def _logins(service: Service) -> Iterator[Login]:
     """Yields the possible root logins in a Compose service: from Bitnami's or etcdctl's variables, or its commands."""
-    return _logins_in(service.container.environment, text_of(service))
-
-
-def _logins_in(variables: Mapping[str, str], commands: str) -> Iterator[Login]:
-    """Yields the possible root logins in a container's environment variables and commands."""
-    passwords = [variables.get("ETCD_ROOT_PASSWORD", "")]
-    if variables.get("ETCDCTL_USER") == "root":
-        passwords.append(variables.get("ETCDCTL_PASSWORD", ""))
-    text = f"{commands} --user={variables.get('ETCDCTL_USER', '')}"
-    for before in (r"(?:user add |--user[ =])[\"']?root:", r"add root .*--new-user-password[ =][\"']?"):
-        passwords += re.findall(before + r"([^\s\"';&]+)", text)
-    return ({"name": "root", "password": password} for password in passwords if password)
-
-
-def _prepare_pods(servers: Servers, connect: Connect) -> Callable[[EtcdClients], EtcdClients] | None:
-    """Finds the login with which clients can read, if they need one. Implements `Knowledge.prepare_pods`."""
-    server = next(iter(servers.values()))
-    variables = {name: server.getenv(name) for name in ("ETCD_ROOT_PASSWORD", "ETCDCTL_USER", "ETCDCTL_PASSWORD")}
-    if path := server.getenv("ETCD_ROOT_PASSWORD_FILE"):
-        variables["ETCD_ROOT_PASSWORD"] = server.read(path).decode(errors="replace").strip()
-    logins = list(_logins_in(variables, ""))
-    masking.hide(login["password"] for login in logins)
-    anonymous, refusal = EtcdClients(attach.member_of(server).port, serializable=True), ""
-    for login in (*logins, None):
-        clients = anonymous.with_login(login) if login else anonymous
-        try:
-            with closing(clients.connect(connect, LOGIN_S)) as session:
-                session.read(0)
-        except ClientError as error:
-            refusal = refusal or str(error)
-        else:
-            return partial(EtcdClients.with_login, login=login) if login else None
-    raise ClientsLockedOut(
-        f"a read on {server.host} failed ({refusal}); they need etcd's JSON gateway, and ETCD_ROOT_PASSWORD if "
-        "authentication is on"
-    )
+    return logins_in(service.container.environment, text_of(service))
 
 
 KNOWLEDGE = Knowledge(
     _inspect,
     voter_line=r"starting an etcd server|etcd Version: ",  # other programs log with its Raft library, in many groups
     steps_down=True,
-    prepare_pods=_prepare_pods,
     setting_names=SERVER_NAMES,
     logins=_logins,
     log_in=EtcdClients.with_login,

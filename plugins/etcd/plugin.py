@@ -24,10 +24,17 @@ def _compose_knowledge() -> object:
     return KNOWLEDGE
 
 
+def _client_setup() -> object:
+    from onethrone.plugins.etcd.client_setup import CLIENT_SETUP
+
+    return CLIENT_SETUP
+
+
 PLUGIN = Plugin(
     name="etcd",
     summary="Tests etcd.",
     offers=(
+        Offer("attach", "etcd", _client_setup),
         Offer("compose", "etcd", _compose_knowledge),
         Offer("leases", "etcd", lambda: Path(__file__).with_name("as_store.toml")),
     ),

@@ -23,9 +23,18 @@ def _compose_knowledge() -> object:
     return KNOWLEDGE
 
 
+def _client_setup() -> object:
+    from onethrone.plugins.nats.client_setup import CLIENT_SETUP
+
+    return CLIENT_SETUP
+
+
 PLUGIN = Plugin(
     name="nats",
     summary="Tests NATS JetStream.",
-    offers=(Offer("compose", "nats", _compose_knowledge),),
+    offers=(
+        Offer("attach", "nats", _client_setup),
+        Offer("compose", "nats", _compose_knowledge),
+    ),
     systems=(Named("nats", _system),),
 )

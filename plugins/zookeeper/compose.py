@@ -1,11 +1,10 @@
-"""Reads the settings of ZooKeeper servers that run in a Compose file, or in pods."""
+"""Reads the settings of ZooKeeper servers that run in a Compose file."""
 
-import re
-
-from onethrone.plugins.attach.system import ClientsLockedOut
-from onethrone.plugins.compose.knowledge import Knowledge, Servers, without_deadlines
+from onethrone.plugins.attach.client_setup import Servers
+from onethrone.plugins.compose.knowledge import Knowledge, without_deadlines
 from onethrone.plugins.system_files.tables import AssumedTable
 from onethrone.plugins.zookeeper import attach
+from onethrone.plugins.zookeeper.client_setup import why_locked_out
 from onethrone.plugins.zookeeper.release import SERVER_NAMES
 
 
@@ -18,11 +17,6 @@ def _inspect(servers: Servers, _: object) -> AssumedTable:
     unsynced = any(config.get("forceSync") == "no" for config in configs.values()) or any(
         "-Dzookeeper.forceSync=no" in server.argv for server in servers.values()
     )
-    needs_sasl = any(
-        re.search(r"(sessionRequireClientSASLAuth|enforce\.auth\.enabled)\W+true", f"{configs[name]} {server.argv}")
-        for name, server in servers.items()
-    )
-    silent = "" if configured.states.keys() == servers.keys() else "the servers do not answer `srvr` without TLS"
     timings = [attach.timing(servers[name], configs[name]) for name in servers]
     return AssumedTable(
         settings={key: max(timing[key] for timing in timings) for key in timings[0]}
@@ -31,17 +25,8 @@ def _inspect(servers: Servers, _: object) -> AssumedTable:
         client_ports=dict(configured.client_ports),
         learners=tuple(configured.observers),
         status_ports={name: configured.client_ports[name] for name in configured.states},
-        no_clients="the servers require authentication, which Onethrone's client does not support"
-        if needs_sasl
-        else silent,
+        no_clients=why_locked_out(servers, configured, configs) or "",
     )
 
 
-def _prepare_pods(servers: Servers, _: object) -> None:
-    """Raises UsageError if the servers require TLS or SASL. Implements `Knowledge.prepare_pods`."""
-    assumed = _inspect(servers, ())
-    if assumed.no_clients and not assumed.no_deadlines:  # unlike Compose, an attached run supports groups of voters
-        raise ClientsLockedOut(assumed.no_clients)
-
-
-KNOWLEDGE = Knowledge(_inspect, prepare_pods=_prepare_pods, setting_names=SERVER_NAMES)
+KNOWLEDGE = Knowledge(_inspect, setting_names=SERVER_NAMES)

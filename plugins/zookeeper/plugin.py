@@ -24,10 +24,17 @@ def _compose_knowledge() -> object:
     return KNOWLEDGE
 
 
+def _client_setup() -> object:
+    from onethrone.plugins.zookeeper.client_setup import CLIENT_SETUP
+
+    return CLIENT_SETUP
+
+
 PLUGIN = Plugin(
     name="zookeeper",
     summary="Tests Apache ZooKeeper.",
     offers=(
+        Offer("attach", "zookeeper", _client_setup),
         Offer("compose", "zookeeper", _compose_knowledge),
         Offer("leases", "zookeeper", lambda: Path(__file__).with_name("as_store.toml")),
     ),

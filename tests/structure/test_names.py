@@ -11,7 +11,6 @@ import pytest
 
 from tests.support.paths import CORE, ROOT
 
-
 INTERFACE_PACKAGES = ("harness/systems/", "harness/hosts/provision/")
 """Only here may a system or a kind of host be asked for by its name."""
 

@@ -41,6 +41,17 @@ class Program:
         origins: tuple[tuple[str, str], ...] = (),
         **by_source: str,
     ) -> None:
+        """Creates a program. The class describes the attributes.
+
+        Args:
+            name: The command or Python module.
+            version: The release to fetch.
+            user: The user that runs it.
+            is_data: Whether it is only data.
+            build: The command that builds it.
+            origins: Sources with their values, as pairs. `dataclasses.replace` passes them in this form.
+            by_source: Sources with their values, as keyword arguments.
+        """
         given = tuple((source, origin) for source, origin in (dict(origins) | by_source).items() if origin)
         # The class is frozen, so its attributes cannot be assigned.
         vars(self).update(name=name, version=version, user=user, is_data=is_data, build=build, origins=given)

@@ -17,17 +17,17 @@ from onethrone.harness.systems.interface import ClientSpec, Profile, ServerSpec,
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.workloads.interface import SocketLike
 from onethrone.nemesis.injector.pods import COMMAND as POD_COMMAND
-from onethrone.plugins.applications.plan.hosts import with_applications
+from onethrone.plugins.attach.client_setup import prepare_clients
 from onethrone.plugins.attach.configuration import FoundCluster, read_cluster, resolve_on
 from onethrone.plugins.attach.finding import find_by, find_servers, with_scripts
 from onethrone.plugins.attach.system import AttachedSystem, RunningServer
-from onethrone.plugins.compose import knowledge
 from onethrone.plugins.kubernetes.cluster import coordinators, traits
 from onethrone.plugins.kubernetes.cluster.pods import dns_names
 from onethrone.plugins.kubernetes.cluster.startup import SelectedPods
 from onethrone.plugins.kubernetes.nemesis.pod_faults import UNSUPPORTED_ON_EXTERNAL, PodTraits
 from onethrone.plugins.kubernetes.runs import leader_watch
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
+from onethrone.plugins.kubernetes.systems.extra_services import with_offered_services
 from onethrone.plugins.kubernetes.systems.in_pods import InPods, reworded
 
 FORMING_S, SETTLING_S, RETRY_PAUSE_S = 60.0, 5.0, 2.0
@@ -91,7 +91,7 @@ def _find_once(plan: Plan, cluster: ConnectedPods, directory: str) -> PlacedSyst
     adapt_clients = None
     if may_write:  # first, because it may create a group that the configuration must include
         connect = partial(_connect, cluster, next(iter(servers)))
-        adapt_clients = knowledge.for_system(plan.system).prepare_pods(servers, connect)
+        adapt_clients = prepare_clients(plan.system, servers, connect)
     # Kubernetes has told us each pod's address, whichever DNS name or Service its peers reach it by.
     found = read_cluster(plan, cluster, directory, servers, checks_addresses=False)
     system, ensemble = found.system, found.ensemble
@@ -99,8 +99,7 @@ def _find_once(plan: Plan, cluster: ConnectedPods, directory: str) -> PlacedSyst
     if clients and adapt_clients:
         clients = replace(clients, sessions=adapt_clients(clients.sessions))
     system = InPods(system, ensemble, table.coordinator_hosts, _coordinators(plan, cluster, system))
-    if plan.applications:
-        system = with_applications(system, plan.applications, ensemble, dns_names(cluster.pods.kubectl))
+    system = with_offered_services(system, plan, ensemble, partial(dns_names, cluster.pods.kubectl))
     selected = SelectedPods(cluster.pods.kubectl, plan)
     warnings = [*found.warnings, *traits.notes(table, selected.members, selected.tested)]
     pod_traits = traits.traits_of(table, selected.members, selected.tested)

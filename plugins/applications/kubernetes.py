@@ -1,0 +1,17 @@
+"""Runs the user's applications next to a cluster on Kubernetes."""
+
+from __future__ import annotations
+
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.systems.interface import Ensemble, System
+from onethrone.plugins.applications.plan.hosts import with_applications
+from onethrone.plugins.applications.plan.schema import applications_of
+from onethrone.plugins.kubernetes.systems.extra_services import ExtraServices, PodNames
+
+
+def _add(system: System, plan: Plan, ensemble: Ensemble, pod_names: PodNames) -> System:
+    applications = applications_of(plan)
+    return with_applications(system, applications, ensemble, pod_names()) if applications else system
+
+
+SERVICES = ExtraServices(_add)
