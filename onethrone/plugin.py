@@ -31,10 +31,14 @@ if TYPE_CHECKING:
     from onethrone.declarations.platforms import PlatformLoaders
     from onethrone.declarations.scenarios import ScenarioNames
     from onethrone.declarations.systems import InstalledFile, SystemLoader
+    from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.campaign.jobs.remote import WorkerCluster
     from onethrone.harness.hosts.provision.interface import Provisioner
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
+    from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
     from onethrone.harness.systems.packages.source import ProgramSource
     from onethrone.nemesis.fault_types.interface import FaultType
@@ -52,6 +56,23 @@ class Reporting:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Campaigning:
+    """What a plug-in changes when runs are repeated: in campaigns, shrinks and regression tests.
+
+    Most plug-ins need none of it. Their plan keys, options, faults and guarantees work there as they do in one run.
+    """
+
+    counting: Loader[CampaignCounting] | None = None
+    """What a campaign records about each run."""
+    series: Loader[SeriesRules] | None = None
+    """When two runs test the same thing, and how a schedule may be shrunk."""
+    tests: Loader[RegressionTests] | None = None
+    """What the pytest file of a shrunk failure needs."""
+    workers: Named[WorkerCluster] | None = None
+    """The kind of cluster that --scheduler connects to."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Plugin(Declaration):
     """The declaration of a plug-in. Each field here is one extension point, and all of them are optional."""
 
@@ -59,6 +80,9 @@ class Plugin(Declaration):
 
     commands: tuple[Subcommand, ...] = ()
     """Subcommands of `onethrone`."""
+
+    campaigns: tuple[Campaigning, ...] = ()
+    """Changes to campaigns, and to the other commands that repeat runs."""
 
     # ---- Plans
 

@@ -8,14 +8,14 @@ The format
 =============  ========================================================================================================
 `session`      a controller started: `pid`, `length_s` (its intended length), `untestable`, `fault_types`, `pairs`
 `plan`         a job was planned: `job`. So every job has an id before it starts.
-`begin`        its process started: `id`, and `pid` or the Dask worker that it is `on`
+`begin`        its process started: `id`, and `pid` or the remote worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
 `end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
 `count`        it was counted: `id`, and a run's `outcome` (`JobOutcome`), or the `result` of a replay or shrink
 `thin`         the folder of a run on hosts was removed: `id`
 `alive`        a heartbeat: `rss_mb` of the controller, `free_mb` of the disk
 `disk`         jobs are waiting for disk space, and `why`; an empty `why` means that there is space again
-`machine`      the Dask worker `name` takes runs, or `why` it does not
+`machine`      the remote worker `name` takes runs, or `why` it does not
 `announce`     the webhook is called for an `event`
 `over`         the session ended: `why`
 =============  ========================================================================================================

@@ -29,6 +29,7 @@ from onethrone.harness import HarnessError, Option, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.jobs.remote import cluster_noun, worker_cluster
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import url_of
 from onethrone.harness.campaign.planning import fast_targets, forecast, hints, time_limits
@@ -47,7 +48,6 @@ from onethrone.harness.cli.options import (
     Duration,
     WholeNumber,
     check_allow_context,
-    dask_workers,
     flag,
     flags,
     prepare_system,
@@ -73,8 +73,6 @@ from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.generator import MIN_DURATION_S
 from onethrone.plugins.applications.plan import files as application_files
 from onethrone.plugins.applications.plan import options as application_options
-from onethrone.plugins.dask import mirror
-from onethrone.plugins.dask.machines import Machines
 from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
 from onethrone.plugins.leases import candidate_options
 
@@ -191,7 +189,7 @@ class _Options:
     type=WholeNumber(1, 1024),
     help="Run up to N local test clusters in parallel. Default: as many as this machine can handle.",
 )
-@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Also run labs on the workers of this Dask cluster.")
+@click.option("--scheduler", metavar="tcp://HOST:PORT", help=f"Also run labs on the workers of this {cluster_noun()}.")
 @flags(
     "ssh_config",
     "start_timeout_s",
@@ -315,7 +313,7 @@ def _start(options: _Options) -> int:
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
-    _check_dask_cluster(plan, options)
+    _check_workers(plan, options)
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
     progress.announce(_opening(plan))
@@ -379,17 +377,12 @@ def _opening(plan: plans.CampaignPlan) -> str:
     return f"testing {join_with_and(list(names))}{hosts} for {durations.text(plan.length_s)}"
 
 
-def _check_dask_cluster(plan: plans.CampaignPlan, options: _Options) -> None:
-    """Raises UsageError if the Dask cluster of --scheduler is unreachable, or cannot run any of this plan's runs."""
-    if not options.scheduler:
-        return
-    if not mirror.lab_plan(plan).hosts.ensembles:
-        raise UsageError(
-            "--scheduler: Dask workers can only run labs, but this campaign uses only your own hosts",
-            remedy="Remove --scheduler, or add --hosts lab:5.",
-        )
-    mirror.needed_files(plan)
-    dask_workers(options.scheduler, options.quiet)
+def _check_workers(plan: plans.CampaignPlan, options: _Options) -> None:
+    """Raises UsageError if the cluster of --scheduler is unreachable, or cannot run any of this plan's runs."""
+    if options.scheduler:
+        cluster = worker_cluster()
+        cluster.check_plan(plan)
+        cluster.capacity(options.scheduler, options.quiet)
 
 
 def _speedup(plan: plans.CampaignPlan, options: _Options) -> float | None:
@@ -434,7 +427,7 @@ def _resume(options: _Options) -> int:
     length_s = options.length_s or max(0.0, plan.length_s - active_s)
     if options.dry_run:
         return _print_forecast(forecast.forecast(plan, length_s), options.as_json)
-    _check_dask_cluster(plan, options)
+    _check_workers(plan, options)
     return _run_session(folder, plan, length_s, True, options)
 
 
@@ -635,7 +628,7 @@ def _run_session(
     run_folder = folders.reopen(folder)
     clock = time_limits.SessionClock(length_s, options.started_at)
     trusted = trust.Trust("trust" in options.run_options)
-    machines = Machines(options.scheduler, folder, plan) if options.scheduler else None
+    machines = worker_cluster().machines(options.scheduler, folder, plan) if options.scheduler else None
     session = Controller(folder, plan, clock, log, trusted, machines, is_new=not resumed, failed_boots=failed_boots)
     progress.announce(f"live report: {folders.resolve(folder) / 'report.html'}")
     if resumed and length_s:  # the session has the lock: no other controller uses these hosts

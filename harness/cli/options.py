@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import math
 import os
-import threading
 import types
 import typing
 from collections.abc import Callable, Sequence
@@ -22,9 +21,6 @@ from onethrone.harness.results.folder import is_campaign, names_failure
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats.durations import duration_s
 from onethrone.harness.util.terminal import progress
-
-NOTICE_AFTER_S = 2.0
-"""Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
 
@@ -179,28 +175,6 @@ def _complete_store(ctx: click.Context, param: click.Parameter, incomplete: str)
     from onethrone.plugins.leases.systems import stores
 
     return [name for name in stores.names() if name.startswith(incomplete)]
-
-
-def dask_workers(scheduler: str, quiet: bool) -> int:
-    """Connects to the Dask cluster of --scheduler, and returns how many tasks it runs at once. Raises UsageError."""
-    from onethrone.harness.simulator.sweep import CONNECT_S, DaskClusterGone, workers_of
-
-    waiting = f"onethrone: waiting up to {CONNECT_S} s for the scheduler at {scheduler}"
-    notice = threading.Timer(NOTICE_AFTER_S, click.echo, [waiting], {"err": True})
-    if not quiet:
-        notice.start()
-    try:
-        return workers_of(scheduler)
-    except ImportError:
-        remedy = (
-            "Install it in Onethrone's environment: `pipx inject onethrone distributed` or `pip install distributed`."
-        )
-        raise UsageError("--scheduler needs Dask", remedy=remedy) from None
-    except DaskClusterGone as error:
-        remedy = "Start `dask scheduler` and at least one `dask worker tcp://HOST:PORT`, then pass that address."
-        raise UsageError(f"--scheduler {scheduler}: {error}", remedy=remedy) from None
-    finally:
-        notice.cancel()
 
 
 class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new versions of click only

@@ -44,6 +44,7 @@ from onethrone.harness.cli.options import (
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import supplies, warning_policy
 from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.run_op import custom_guarantees
@@ -295,12 +296,19 @@ def _missing_row(missing: list[str]) -> Row:
     return "Missing", ["This case shows only some of the original symptoms. It lacks:", *missing] if missing else []
 
 
-def _pytest(test: str, context: str = "") -> str:
+def _consent_for(plan: Plan) -> str:
+    """Returns the pytest options that allow a test to use the plan's platform, each after a space."""
+    from onethrone.harness.reproduce.shrink_on_hosts.extension import extensions_for
+
+    values = {extension.consent_option: extension.consent(plan) for extension in extensions_for(plan)}
+    return "".join(f" {option}={shlex.quote(value)}" for option, value in values.items() if value)
+
+
+def _pytest(test: str, consent: str = "") -> str:
     """Returns the shell command that runs a test file, with a hint if pytest is not installed.
 
-    `context` is the Kubernetes context that the test needs, if any.
+    `consent` has the options that the test needs, each after a space.
     """
-    consent = f" --onethrone-allow-context={shlex.quote(context)}" if context else ""
     install = "" if find_spec("pytest") else " # install pytest in Onethrone's environment first: docs/install.md"
     return f"pytest {shlex.quote(test)}{consent}{install}"
 
@@ -395,7 +403,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
 
     schedule = written_schedule.load(schedule_file(options.run), host_names(plan), plan.seed, hosts_of_services(plan))
     guarantees, suspects = _what_was_violated(options, plan, schedule)
-    jobs = 1 if plan.kubernetes.enabled else options.jobs  # only hosts that we create can run in parallel
+    jobs = 1 if platform_traits(plan).provides_hosts else options.jobs  # only hosts that we create can run in parallel
     effort = Effort(options.tries, options.failures, options.budget, options.runs_max, jobs)
     progress = Progress(quiet=options.quiet)
     progress.announce(
@@ -419,7 +427,7 @@ def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
         rows: list[Row] = [("Fails", shrunk.rates if progress.verbose else rate)]
         rows += [_missing_row(missing), ("Also", others)]
         rerun = f"onethrone run --schedule {shlex.quote(str(folder))}"
-        again = _pytest(test, plan.kubernetes.context) if test else rerun
+        again = _pytest(test, _consent_for(plan)) if test else rerun
         if code := goals.warning_code(shrunk.guarantee):
             rows[0] = ("Occurs", rate)
             rows.append(("Test", f"only warns, unless you run it with --onethrone-fail-on {code}" if test else ""))

@@ -19,6 +19,7 @@ from onethrone.checker import catalog
 from onethrone.checker.model.results import Valid, format_duration
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.campaign.jobs.remote import cluster_noun, worker_cluster
 from onethrone.harness.cli import ci_options
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
@@ -30,7 +31,6 @@ from onethrone.harness.cli.options import (
     Duration,
     RunPath,
     WholeNumber,
-    dask_workers,
     flag,
     flags,
 )
@@ -165,7 +165,7 @@ class _Options:
     "those that rarely show up. `none` removes the bug from the run that --schedule repeats.",
 )
 @click.option("--jobs", type=WholeNumber(1, 1024), help="Number of parallel processes. Default: one per core.")
-@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
+@click.option("--scheduler", metavar="tcp://HOST:PORT", help=f"Run on the workers of this {cluster_noun()}.")
 @flags(*POLICY)
 @RESULTS
 @ci_options.add_options
@@ -391,11 +391,13 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     if isinstance(numbers, _Endless) and until is None:
         raise UsageError(f"--seeds {seeds} has no end", remedy="Use --seeds A:B, or limit the time with --until.")
     saver.check_place()
+    connect = None
     if scheduler:
-        workers = dask_workers(scheduler, progress.quiet)
+        connect = functools.partial(worker_cluster().pool, scheduler)
+        workers = worker_cluster().capacity(scheduler, progress.quiet)
     total = len(numbers) if isinstance(numbers, range) else None
     watch = functools.partial(_show_tally, progress, total, until)
-    sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=watch)
+    sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, connect=connect, watch=watch)
     planted = f", with the planted bug {saver.spec.bug}" if saver.spec.bug else ""
     progress.announce(
         f"simulating {plural(total, 'seed') if total else 'seeds'} on {saver.spec.servers} servers{planted}"

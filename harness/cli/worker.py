@@ -4,8 +4,7 @@
     check-run CAMPAIGN ID HOW a campaign's run that was killed or hung: check what it recorded
     notify CAMPAIGN EVENT     the webhook
     report CAMPAIGN WHEN      the report, "interim" or "final"
-    runner LEASE_S            a campaign's jobs, on a Dask worker (`plugins.dask`)
-    check CAMPAIGN            whether that worker can make the campaign's labs
+    module NAME ...           a plug-in's own task: calls `main` of that module with the other arguments
     command ...               `onethrone ...`
 
 A child ends when its parent does: the kernel sends it SIGTERM then, which a run on hosts takes as Ctrl-C.
@@ -15,6 +14,7 @@ Each kind of work imports its own modules, so that a child starts quickly.
 from __future__ import annotations
 
 import ctypes
+import importlib
 import os
 import signal
 import sys
@@ -46,10 +46,8 @@ def main(argv: list[str]) -> int:
         os.dup2(2, 1)  # custom guarantees and clients may print, and so may their subprocesses
         with escaped_streams():
             return process.main(Path(arguments[0]), Path(arguments[1]), arguments[2], _save_outcome)
-    if task in ("runner", "check"):
-        from onethrone.plugins.dask import runner
-
-        return runner.serve(float(arguments[0])) if task == "runner" else runner.check(Path(arguments[0]))
+    if task == "module":
+        return int(importlib.import_module(arguments[0]).main(arguments[1:]))
     campaign = Path(arguments[0])
     if arguments[1:] == ["interim"]:
         os.nice(10)  # nobody waits for it, and it must not take CPU time from the servers of concurrent runs

@@ -1,13 +1,13 @@
 """Simulates many seeds on many cores, in batches on a `concurrent.futures` executor.
 
-A sweep submits batches of seeds and counts the results. The executor is a local process pool or a Dask cluster. Little
+A sweep submits batches of seeds and counts the results. The executor is a local process pool or a cluster. Little
 data is transferred: a `SweepSpec` and seeds go out, and one `SeedResult` per seed comes back. A run is determined by
 its seed, so a failing seed is simply run again locally to save its folder. The rules:
 
 1.  Every seed is counted once. A batch whose worker died is submitted again.
 2.  A batch that keeps killing its workers is run alone and halved until the responsible seed is found. That seed is
     inconclusive, and so is the sweep.
-3.  If the Dask cluster loses its scheduler or all its workers, the sweep ends, reports its counts so far, and is
+3.  If the cluster loses its scheduler or all its workers, the sweep ends, reports its counts so far, and is
     inconclusive.
 4.  A failed run outweighs an inconclusive run, which outweighs a passed run. As in a campaign, a run in which a server
     crashed on its own is inconclusive at best.
@@ -31,7 +31,7 @@ from concurrent.futures import FIRST_COMPLETED, CancelledError, Executor, Future
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass, field
 from statistics import NormalDist
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from onethrone.checker import catalog
 from onethrone.checker.conclusions import fail_on
@@ -56,8 +56,6 @@ TRIES = 3
 LISTED_MAX = 100
 """Maximum number of failing seeds to list. The rest are only counted."""
 
-CONNECT_S = 20
-"""Seconds to wait for a Dask scheduler to answer."""
 SILENCE_S = 20.0
 """Seconds without a result before we check that the cluster is still there."""
 
@@ -263,7 +261,7 @@ class Sweep:
         *,
         jobs: int,
         until_s: float = math.inf,
-        scheduler: str = "",
+        connect: Callable[[], WorkerPool] | None = None,
         watch: Callable[[SweepTally], None] = lambda tally: None,
     ) -> None:
         """Prepares a sweep.
@@ -271,7 +269,7 @@ class Sweep:
         Args:
             jobs: The number of workers.
             until_s: No new batch starts after this many seconds.
-            scheduler: The address of a Dask scheduler to use instead of local processes.
+            connect: Returns a pool of remote workers to use instead of local processes.
             watch: Receives the totals regularly, to show progress.
         """
         self.tally = SweepTally()
@@ -279,7 +277,7 @@ class Sweep:
         self._seeds = iter(seeds)
         self._workers = max(1, jobs)
         self._until_s = until_s
-        self._scheduler = scheduler
+        self._new_pool = connect or (lambda: make_pool(self._workers))
         self._watch = watch
         self._retries: deque[Batch] = deque()
         self._in_flight: dict[Future[BatchResult], Batch] = {}
@@ -289,7 +287,7 @@ class Sweep:
         """Runs until all seeds are done, the time is up, or the sweep is interrupted, and returns the totals."""
         tally = self.tally
         started = last_result_at = time.monotonic()
-        pool = make_pool(self._workers, self._scheduler)
+        pool = self._new_pool()
         try:
             with signals.handled((signal.SIGTERM, signal.SIGHUP), signals.interrupt):
                 while True:
@@ -299,7 +297,7 @@ class Sweep:
                     done, _ = wait(self._in_flight, timeout=0.5, return_when=FIRST_COMPLETED)
                     pool_broke = False
                     for future in done:
-                        pool_broke |= self._collect(future, self._in_flight.pop(future))
+                        pool_broke |= self._collect(pool, future, self._in_flight.pop(future))
                     if pool_broke:
                         pool = self._restart(pool)
                     if done:
@@ -313,8 +311,8 @@ class Sweep:
             tally.interrupted = True
             tally.problems.append("the simulation was interrupted")
             pool.abandon()
-        except DaskClusterGone as error:
-            tally.problems.append(f"the Dask cluster is unavailable: {error}")
+        except WorkersGone as error:
+            tally.problems.append(f"{pool.title} is unavailable: {error}")
         else:
             self._check_canary()  # a sweep that ended early is inconclusive anyway, and may lack a canary run
             untested = sorted(code for code, runs in tally.untested.items() if runs == tally.runs)
@@ -375,7 +373,7 @@ class Sweep:
         """
         return any(batch.deaths >= 2 for batch in self._in_flight.values())
 
-    def _collect(self, future: Future[BatchResult], batch: Batch) -> bool:
+    def _collect(self, pool: WorkerPool, future: Future[BatchResult], batch: Batch) -> bool:
         """Adds a finished batch to the totals, or queues a retry if its worker died.
 
         Returns True if the pool is broken and must be replaced.
@@ -386,9 +384,9 @@ class Sweep:
             self._retry(batch)
             return True
         except Exception as error:
-            if type(error).__name__ not in ("KilledWorker", "FutureCancelledError", "CommClosedError"):
+            if not pool.is_lost_task(error):
                 raise
-            self._retry(batch)  # Dask tried the batch on several workers, and each died
+            self._retry(batch)
             return False
         self.tally.add(batch, done)
         return False
@@ -414,78 +412,45 @@ class Sweep:
         for future, batch in list(self._in_flight.items()):
             del self._in_flight[future]
             if future.done() and not future.cancelled() and future.exception() is None:
-                self._collect(future, batch)
+                self._collect(pool, future, batch)
             else:
                 self._retry(batch)
         pool.close()
-        return make_pool(self._workers, self._scheduler)
+        return self._new_pool()
 
 
 # ---- executors -------------------------------------------------------------------------------------------------------
 
 
-class DaskClusterGone(Exception):
-    """The Dask cluster cannot be reached or has no workers, so no more results will arrive."""
+class WorkersGone(Exception):
+    """The cluster cannot be reached or has no workers, so no more results will arrive."""
 
 
 class WorkerPool(NamedTuple):
-    """An executor of local processes or Dask workers, with the functions that manage it.
+    """An executor of local processes or remote workers, with the functions that manage it.
 
-    `check` raises DaskClusterGone if no more results can arrive. `abandon` kills the running tasks of local workers.
+    `check` raises WorkersGone if no more results can arrive. `abandon` kills the running tasks of local workers.
     """
 
     executor: Executor
     close: Callable[[], None]
     check: Callable[[], object]
     abandon: Callable[[], None] = lambda: None
+    title: str = "the process pool"
+    is_lost_task: Callable[[Exception], bool] = lambda error: False
+    """Whether a task's error means that its worker died, while the pool still works."""
 
 
-def make_pool(jobs: int, scheduler: str = "") -> WorkerPool:
-    """Returns a pool of `jobs` local processes, or of the Dask cluster at `scheduler`. Raises DaskClusterGone."""
-    if not scheduler:
-        executor = make_processes(jobs)
-        return WorkerPool(
-            executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill_workers
-        )
-    client = connect(scheduler)
-    # pure=False: two batches are two tasks, also where their arguments are the same.
-    return WorkerPool(client.get_executor(pure=False), client.close, lambda: _count_worker_threads(client))
+def make_pool(jobs: int) -> WorkerPool:
+    """Returns a pool of `jobs` local processes."""
+    executor = make_processes(jobs)
+    return WorkerPool(executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill_workers)
 
 
 def _kill_workers() -> None:
     """Kills all local worker processes, which ignore Ctrl-C and could otherwise take seconds to finish."""
     for process in multiprocessing.active_children():
         process.kill()
-
-
-def workers_of(scheduler: str) -> int:
-    """Returns how many tasks the Dask cluster can run at once. Raises DaskClusterGone, or ImportError without Dask."""
-    client = connect(scheduler)
-    try:
-        return _count_worker_threads(client)
-    finally:
-        client.close()
-
-
-def _count_worker_threads(client: Any) -> int:
-    """Returns a Dask cluster's number of threads. Raises DaskClusterGone if it has none or is unreachable."""
-    try:
-        threads = int(sum(client.nthreads().values()))
-    except (OSError, RuntimeError, TimeoutError) as error:
-        raise DaskClusterGone(f"the scheduler is not responding: {error}") from None
-    if not threads:
-        raise DaskClusterGone("it has no workers")
-    return threads
-
-
-def connect(scheduler: str) -> Any:
-    """Returns a client for the Dask scheduler at this address. Raises DaskClusterGone, or ImportError without Dask."""
-    from distributed import Client
-
-    try:
-        return Client(scheduler, timeout=CONNECT_S)  # type: ignore[no-untyped-call]
-    except (OSError, ValueError, TimeoutError) as error:
-        raise DaskClusterGone(str(error)) from None
 
 
 # ---- statistics ------------------------------------------------------------------------------------------------------

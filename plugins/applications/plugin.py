@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
+from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust
 from onethrone.extension import Offer
-from onethrone.plugin import Plugin
+from onethrone.plugin import Campaigning, Plugin
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
+    from onethrone.harness.runs.series.extension import SeriesRules
 
 
 def _plan_part() -> type:
@@ -69,15 +72,39 @@ def _services_in_pods() -> object:
     return SERVICES
 
 
+def _worker_inputs() -> object:
+    from onethrone.plugins.applications.worker_inputs import ApplicationInputs
+
+    return ApplicationInputs()
+
+
+def _campaign_counting() -> CampaignCounting:
+    from onethrone.plugins.applications.campaign_counting import ApplicationCounting
+
+    return ApplicationCounting()
+
+
+def _series_rules() -> SeriesRules:
+    from onethrone.plugins.applications.series import ApplicationSeries
+
+    return ApplicationSeries()
+
+
+def _regression_tests() -> RegressionTests:
+    from onethrone.plugins.applications.regression_test import ApplicationTests
+
+    return ApplicationTests()
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
+    campaigns=(Campaigning(tests=_regression_tests, series=_series_rules, counting=_campaign_counting),),
+    extends=("dask",),
     offers=(
         Offer("kubernetes", "applications", _services_in_pods),
         Offer("onethrone.systems", "Application", _routed_client),
+        Offer("dask", "applications", _worker_inputs),
     ),
-    plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
-    history=(_history,),
-    checks=(_checks,),
     activities=(_activity,),
 )

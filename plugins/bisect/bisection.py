@@ -15,10 +15,11 @@ from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.runs.series import goals
+from onethrone.harness.runs.series.odds import miss_probability
 from onethrone.harness.runs.series.record import Outcome
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.terminal.printing import Row
-from onethrone.plugins.bisect.search import State, changes, miss_probability, next_to_try, releases_left
+from onethrone.plugins.bisect.search import State, changes, next_to_try, releases_left
 from onethrone.plugins.bisect.versions import Installer
 
 FILE = "bisect.json"

@@ -55,6 +55,7 @@ from onethrone.harness.util.formats.toml import did_you_mean
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.printing import colored, with_rows
 from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugins.bisect.subject import subject_of
 
 if TYPE_CHECKING:
     from onethrone.plugins.bisect.bisection import Bisection
@@ -300,10 +301,7 @@ def _reproduced_by(run: Path, plan: Plan, options: Options) -> tuple[str, ...]:
 
 def _software_name(profile: Profile) -> str:
     """Returns the name of the software whose releases are searched: the system, or a lease test's client library."""
-    release = profile.settings.get("version")
-    return next(
-        (library for library, used in profile.candidate_traits.libraries.items() if used == release), profile.name
-    )
+    return subject_of(profile).name(profile)
 
 
 def _save_plan(plan: Plan, bisection: Bisection, folder: Path, *, sealed: bool = True) -> None:
@@ -325,10 +323,9 @@ def _versions(text: str, system: System, install: str | None) -> list[str]:
             return select_releases(text, own.releases())
     except UsageError as error:
         raise UsageError(error.message, where="--versions") from None
-    remedy = 'Name its library with --pypi, or set version = "{version}" under [programs] in its system file.'
     raise UsageError(
         f"Onethrone cannot download releases of {system.profile().name}; use --install, or another --system",
-        remedy=remedy if system.profile().lease else "",
+        remedy=subject_of(system.profile()).without_releases,
     )
 
 

@@ -36,7 +36,7 @@ from onethrone.harness.systems.packages.program_cache import UnavailableProgram
 from onethrone.harness.util.terminal.progress import Progress, Work
 from onethrone.plugins.bisect.bisection import FILE, BisectedRelease, Bisection, ReleaseRun
 from onethrone.plugins.bisect.search import STATE_NAMES
-from onethrone.plugins.leases.runs.first_work import NoWorkReported
+from onethrone.plugins.bisect.subject import BisectSubject, subject_of
 
 PLAN, SCHEDULE = "plan.toml", "schedule.json"
 
@@ -57,6 +57,7 @@ class BisectRunner:
         self._plan = with_schedule(plan, str(series.folder / SCHEDULE))
         self._progress = progress
         self._log = progress.log
+        self._subject = BisectSubject()
         self._took_s: list[float] = []
         self._at_once = 1
         self._update()
@@ -72,18 +73,26 @@ class BisectRunner:
             while (release := self.bisection.next()) is not None:
                 try:
                     self._try(release, work)
-                except (UnavailableProgram, NoWorkReported) as error:
-                    release.skipped = error.brief if isinstance(error, NoWorkReported) else error.message
-                    self._log(f"skipping {release.version}: {release.skipped}")
-                    self._update()
+                except UnavailableProgram as error:
+                    self._skip(release, error.message)
+                except UsageError as error:
+                    if (why := self._subject.why_untestable(error)) is None:
+                        raise
+                    self._skip(release, why)
                 self._progress.announce(f"{release.version} is {STATE_NAMES[self.bisection.state(release)]}")
         return self.bisection
+
+    def _skip(self, release: BisectedRelease, why: str) -> None:
+        release.skipped = why
+        self._log(f"skipping {release.version}: {why}")
+        self._update()
 
     def _try(self, release: BisectedRelease, work: Work) -> None:
         """Executes runs of this release until it has enough, saving the results and logging after each run."""
         plan = self._prepare(release.version)
+        self._subject = subject_of(system_of(plan).profile())
         # A release whose log is not understood is unknown, and the search skips it.
-        request = SeriesRequest(plan, raise_setup_errors=system_of(plan).profile().lease is not None)
+        request = SeriesRequest(plan, raise_setup_errors=self._subject.raises_setup_errors)
         while self.bisection.next() is release:
             self._estimate(work, release, plan)
             missing = self.bisection.runs_per_release - len(release.runs) - len(self._series.running)

@@ -9,18 +9,10 @@ Releases are ordered oldest first. Each has one of these states:
 
 There is an answer if a single change explains all results: `bad bad good` is a fix, and `good bad bad` is a regression.
 With two or more changes, there is no answer.
-
-A violation proves that a release is bad, but a bad release may pass a few runs by luck. `miss_probability` assumes that
-all bad releases fail at the same rate, and estimates that rate from their runs with a uniform prior. The number of
-failures in further runs then has a beta-binomial distribution.
-
->>> round(miss_probability(violated=3, runs=3, clean=3), 3)
-0.029
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
@@ -78,11 +70,3 @@ def releases_left(states: Sequence[State]) -> int:
         return states[before:after].count("untried").bit_length()
     ends = [states[0], states[-1]].count("untried")
     return ends + (states.count("untried") - ends).bit_length()
-
-
-def miss_probability(violated: int, runs: int, clean: int) -> float:
-    """Returns the probability that a bad release passes `clean` runs in a row.
-
-    The estimate is based on bad releases having failed in `violated` of `runs` runs.
-    """
-    return math.prod(((runs - violated + 1 + passed) / (runs + 2 + passed) for passed in range(clean)), start=1.0)

@@ -43,12 +43,20 @@ def _file_kind() -> object:
     return ComposeFileKind()
 
 
+def _worker_inputs() -> object:
+    from onethrone.plugins.compose.worker_inputs import ComposeInputs
+
+    return ComposeInputs()
+
+
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
+    extends=("dask",),
     offers=(
         Offer("onethrone system", "compose", _file_kind),
         Offer("applications", "compose", _published_ports),
+        Offer("dask", "compose", _worker_inputs),
     ),
     system_loaders=(
         SystemLoader(

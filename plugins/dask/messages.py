@@ -56,8 +56,8 @@ class Kit(msgspec.Struct):
     files: Files
     named: list[bytes]
     """The paths that a plan or a system file may name."""
-    secrets: str = ""
-    """The secrets of Compose files, which the runner keeps in its environment."""
+    secrets: dict[str, str] = {}
+    """The environment variables that plug-ins pass on (`WorkerInputs.variables`)."""
 
 
 class Order(msgspec.Struct):

@@ -34,11 +34,8 @@ from onethrone.harness.systems import notation
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.harness.util.formats import toml
-from onethrone.plugins.compose import copies
-from onethrone.plugins.compose import file as compose_file
+from onethrone.plugins.dask.inputs import offered_inputs
 from onethrone.plugins.dask.messages import BYTES_MAX, Files, Kit, PackedFile, unpack
-from onethrone.plugins.leases.systems.file import store_file
-from onethrone.plugins.system_files import schema, sources
 
 _FOLDER = PackedFile(stat.S_IFDIR)
 _RUN_DEPTH = 3
@@ -60,7 +57,7 @@ def uploads_of(plan: CampaignPlan) -> set[Path]:
     servers = [system_of(run).server(host) for run in _sample_runs(plan) for host in host_names(run)]
     servers += [service for run in _sample_runs(plan) for service in system_of(run).profile().services]
     paths = [each.upload for server in servers for each in server.needed_programs if each.upload]
-    paths += [path for run in _sample_runs(plan) for each in run.applications or () for path in each.files.values()]
+    paths += [path for run in _sample_runs(plan) for inputs in offered_inputs() for path in inputs.uploads(run)]
     return set(map(_absolute, paths))
 
 
@@ -104,15 +101,12 @@ def _system_files(plan: CampaignPlan) -> Iterator[Path]:
         settings = msgspec.structs.asdict(run.system_settings) if run.system_settings else None
         pending = [(name, settings) for text in (run.system, *run.hosts.systems.values()) for name in _files_in(text)]
         for path, its_settings in pending:
-            document = schema.document_of(path)
             yield _absolute(path)
-            if compose := schema.compose_file_of(path, its_settings):
-                yield from map(_absolute, [compose, *copies.folder_of(compose).glob(f"{copies.MOUNT_PREFIX}*")])
-            yield from (_absolute(saved_copies.find(path, name)) for name in sources.names(document, its_settings))
+            for inputs in offered_inputs():
+                yield from map(_absolute, inputs.files(path, its_settings))
+                pending += inputs.systems(path, its_settings)
             if (note := saved_copies.folder_of(path) / saved_copies.ORIGIN).is_file():
                 yield _absolute(note)
-            if store := store_file(document, path, its_settings):
-                pending.append((Path(store.name), notation.settings_table(store.settings)))
 
 
 def _files_in(text: str) -> list[Path]:
@@ -156,7 +150,8 @@ def kit_of(campaign: Path, plan: CampaignPlan) -> Kit:
         raise UsageError(f"--scheduler: {error.filename} cannot be sent to the workers: {error.strerror}") from None
     text = msgspec.structs.replace(plan, notify=Notify()).to_toml()  # the webhook's URL may be a secret
     named = [bytes(path) for path, is_named in needed.items() if is_named]
-    secrets = os.environ.get(compose_file.INHERITED, "")
+    variables = [name for inputs in offered_inputs() for name in inputs.variables]
+    secrets = {name: os.environ[name] for name in variables if os.environ.get(name)}
     return Kit(bytes(campaign.absolute()), os.getcwdb(), os.path.expanduser(b"~"), text, packed, named, secrets)
 
 
@@ -186,8 +181,7 @@ class Mirror:
         named = b"|".join(map(re.escape, kit.named)) or b"(?!)"  # without any path, match nothing
         self._named = re.compile(rb"""(?<=["'=])(?=(?:%s)(?:["'@:,]|/\w+=))""" % named)
         unpack(kit.files, root)
-        if kit.secrets:
-            os.environ[compose_file.INHERITED] = kit.secrets
+        os.environ.update(kit.secrets)
         for path in (Path(os.fsdecode(self._root + name)) for name in kit.named):
             if path.name == saved_copies.ORIGIN:
                 path.write_bytes(self._root + path.read_bytes())

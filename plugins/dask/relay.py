@@ -17,6 +17,9 @@ from onethrone.harness.runs.series.child import CHILD_MODULE
 
 HEADER_BYTES = 8
 
+RUNNER = f"{__package__}.runner"
+"""The runner's module. A Dask worker does not import it, because that would block its event loop."""
+
 _runners: dict[str, tuple[str, Process]] = {}
 """The session and the process, by campaign."""
 
@@ -28,7 +31,7 @@ async def start_runner(campaign: str, session: str, lease_s: float) -> bytes:
         if name == campaign or earlier.returncode is not None:
             del _runners[name]
             _stop(earlier)
-    argv = ["-P", "-m", CHILD_MODULE, str(os.getpid()), "runner", str(lease_s)]
+    argv = ["-P", "-m", CHILD_MODULE, str(os.getpid()), "module", RUNNER, "runner", str(lease_s)]
     process = await asyncio.create_subprocess_exec(
         sys.executable, *argv, stdin=PIPE, stdout=PIPE, start_new_session=True
     )

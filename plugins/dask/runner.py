@@ -53,6 +53,12 @@ _ENDING = (*signals.TERMINATING, signal.SIGALRM)
 AnyPlan = TypeVar("AnyPlan", Plan, CampaignPlan)
 
 
+def main(arguments: list[str]) -> int:
+    """The entry point of the child processes "runner LEASE_S" and "check CAMPAIGN" (`harness.cli.worker`)."""
+    task, argument = arguments
+    return serve(float(argument)) if task == "runner" else check(Path(argument))
+
+
 def serve(lease_s: float) -> NoReturn:
     """Answers the controller's messages until it stops this runner or is silent for `lease_s`, then cleans up and
     exits.
@@ -239,7 +245,9 @@ class JobRunner:
         elif self._check is None and self._check_at is not None and self._check_at <= time.monotonic():
             try:
                 folder.mkdir(exist_ok=True)
-                self._check = ChildProcess(["check", str(self._campaign)], folder, plan.deadlines.end_s)
+                self._check = ChildProcess(
+                    ["module", __name__, "check", str(self._campaign)], folder, plan.deadlines.end_s
+                )
                 self._check.allow(CHECK_S * len(plan.targets) * len(plan.hosts.ensembles), "checking the worker's labs")
             except OSError as error:
                 self._back_off(f"the worker's labs could not be checked: {error.strerror}")

@@ -52,7 +52,7 @@ NAME = "failover"
 ROUNDS, ROUNDS_MAX = 20, 10_000
 """The default of --rounds, and its maximum."""
 
-FAULTS, LEASE_FAULTS = "kill,pause,isolate,one-way", "kill,stop,pause,isolate,refuse"
+FAULTS = "kill,pause,isolate,one-way"
 HOSTS = 3
 
 _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh", *POLICY)
@@ -73,7 +73,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh", *POLICY)
     "--faults",
     metavar="A,B",
     help=f"The fault types or partition shapes to inject on the leader. Default: {FAULTS}. For lease tests: "
-    f"{LEASE_FAULTS}. replace-member measures both replace-follower and replace-leader.",
+    "kill,stop,pause,isolate,refuse. replace-member measures both replace-follower and replace-leader.",
 )
 @click.option(
     "--rounds",
@@ -251,6 +251,8 @@ def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool
 
     The systems are labeled as in `given`, the user's --system value, instead of by the paths of temporary files.
     """
+    from onethrone.plugins.failover_times.rounds import timing_of
+
     systems, sizes = [], [usual_hosts(run.system, run.system_settings) for _, run in plan.systems]
     names = [Path(measured.system).name for measured in plan.systems]
     names = list(map(str, system_option.ensembles(given))) if given else names
@@ -258,8 +260,9 @@ def _with_defaults(plan: FailoverPlan, default_hosts: bool, default_faults: bool
         hosts = measured.plan.hosts
         hosts = with_host_spec(hosts, provisioners.parse(f"lab:{size}")) if size and default_hosts else hosts
         systems.append(measured._replace(system=name, plan=measured.plan.replace(hosts=hosts)))
-    are_leases = all(registry.is_lease(run.system) for _, run in plan.systems)
-    faults = tuple((LEASE_FAULTS if are_leases else FAULTS).split(",")) if default_faults else plan.faults
+    timings = (timing_of(registry.plugins_of(run.system)) for _, run in plan.systems)
+    defaults = {timing.default_faults if timing else FAULTS for timing in timings}
+    faults = tuple((defaults.pop() if len(defaults) == 1 else FAULTS).split(",")) if default_faults else plan.faults
     return plan._replace(systems=tuple(systems), faults=faults)
 
 

@@ -33,12 +33,13 @@ from onethrone.harness.results import version
 from onethrone.harness.results.folder import check_name
 from onethrone.harness.runs.series.record import RunRecord
 from onethrone.harness.runs.series.runner import Ended, Series, SeriesRequest
+from onethrone.harness.systems import registry
 from onethrone.harness.util.terminal.progress import Progress, time_left
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.failover_times import metrics, report, schedules
 from onethrone.plugins.failover_times.baseline import Baseline
 from onethrone.plugins.failover_times.metrics import Failover, FailoverRow, RunWithViolation
-from onethrone.plugins.failover_times.rounds import Round, RunRounds, read_rounds
+from onethrone.plugins.failover_times.rounds import Round, RunRounds, read_rounds, timing_of
 
 FRUITLESS_MAX = 3
 """The measurement gives up after this many consecutive turns in which no system gained a round."""
@@ -251,7 +252,7 @@ class Measurement:
             settings=dict(profile.settings),
             servers=len(host_names(measured.plan)),
             fault=fault,
-            lease=profile.lease is not None,
+            lease=timing_of(registry.plugins_of(measured.plan.system)) is not None,
         )
 
     def _warnings(self) -> dict[str, list[str]]:

@@ -19,10 +19,22 @@ def _listing() -> object:
     return LISTING
 
 
+def _rounds() -> object:
+    from onethrone.plugins.failover_times.rounds import all_rounds
+
+    return all_rounds
+
+
 PLUGIN = Plugin(
     name="failover_times",
     summary="Measures how long failovers take.",
     commands=(Subcommand("failover", "Measure how long failovers take.", "Test your system", _command),),
-    extends=("serve",),
-    offers=(Offer("serve", "failover", _listing),),
+    extends=(
+        "system_files",
+        "serve",
+    ),
+    offers=(
+        Offer("system_files", "failovers", _rounds),
+        Offer("serve", "failover", _listing),
+    ),
 )

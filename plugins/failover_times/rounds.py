@@ -19,20 +19,7 @@ leader may return without any leader change, and one outage may contain several 
 If a run has many groups, the group that was created last is measured. If clients have a group of their own, it is that
 one.
 
-If candidates compete for a lease, two other durations are measured:
-
-    fault          |
-    n2    ACT ACT ACT ACT ACT ACT ACT
-    n3             :              ACT ACT ACT ACT
-                   |<- failover ->|<--->| overlap
-
-*   *Failover* is the time from the fault until another candidate first works as leader. It has no value if the old
-    candidate kept the lease. The other candidate may be a stale holder, so the round may have no leader change.
-*   *Overlap* is the longest time for which two candidates certainly worked as leader at once, as found by the checker,
-    whether that is a violation or a known limit. It is 0 in most rounds.
-
-Such a round fails if no candidate worked as leader for longer than the failover deadline. It is *contested*, and not
-measured, if another candidate was still working as leader when the fault began.
+A plug-in with another kind of election measures other durations. It offers a `FailoverTiming` for that.
 
 Silence proves that there was no leader only if all reports arrived. So if a run's history is incomplete, the outcome of
 all its rounds is unknown.
@@ -54,21 +41,21 @@ from onethrone.checker.analysis import run_stats
 from onethrone.checker.facts import cpu
 from onethrone.checker.history import HistoryError, Op, ordered, read
 from onethrone.checker.model.results import seconds
-from onethrone.checker.verdict import check
+from onethrone.checker.model.schema import RunOp
+from onethrone.extension import offers_to
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.report.changes.elections import elections_of
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.report.chart.connectivity import table_of
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
+from onethrone.harness.systems.interface import Profile
 from onethrone.nemesis.fault_types.members import ReplaceMember
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
-from onethrone.plugins.leases.report.failovers import lease_failovers_of
+from onethrone.nemesis.schedule import Schedule
 
 QUIET_NS = 1_000_000_000
 """The period before a fault in which the normal gap between writes is measured."""
-HARMLESS_LEASES = 0.1
-"""A CPU stall below this share of a lease does not spoil a round, since failover times vary by more."""
 
 Outcome = Literal["led", "no leader", "not verified", "starved", "contested", "unknown"]
 """led           there was a leader again within the failover deadline, or all the time
@@ -112,11 +99,43 @@ class RunRounds(NamedTuple):
     version: str = ""
 
 
+class FailoverTiming(ABC):
+    """Measures contenders that are not the servers. A plug-in offers it to `failover_times`, under its own name."""
+
+    default_faults: str
+    """The default of --faults."""
+
+    @abstractmethod
+    def contenders(self, profile: Profile) -> list[str]:
+        """Returns the hosts that may lead, and must therefore support each fault."""
+
+    @abstractmethod
+    def schedule(self, plan: Plan, names: list[str], number: int) -> Schedule:
+        """Returns the schedule of the run with this number, with a round for as many of these faults as fit."""
+
+    @abstractmethod
+    def reader(self, folder: Path, run: RunOp) -> RoundsReader:
+        """Returns the reader for the finished run in this folder."""
+
+
+def timing_of(plugins: Iterable[str]) -> FailoverTiming | None:
+    """Returns the timing that one of these plug-ins offers, or None if the servers' own election is measured."""
+    offers = offers_to("failover_times")
+    offered = (offers[name]() for name in plugins if name in offers)
+    return next((timing for timing in offered if isinstance(timing, FailoverTiming)), None)
+
+
+def all_rounds(folder: Path) -> list[Round]:
+    """Returns a run's rounds in one list, for `onethrone system check`. Raises HistoryError."""
+    return [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
+
+
 def read_rounds(folder: Path) -> RunRounds:
     """Returns the rounds of the run in this folder that ended before its history did. Raises HistoryError."""
     try:
-        if lease := Timeline.of(islice(read(folder), 1)).lease:
-            return RunRounds(_LeaseRounds(folder, lease).by_fault())
+        run = Timeline.of(islice(read(folder), 1)).run
+        if run and (timing := timing_of(run.plugins)):
+            return RunRounds(timing.reader(folder, run).by_fault())
         return rounds_of(read(folder), folder.name)
     except msgspec.ValidationError as problem:
         raise HistoryError(folder, None, str(problem)) from None
@@ -135,7 +154,7 @@ def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
     return RunRounds(_ServerRounds(run, list(ordered(others)), sorted(writes)).by_fault(), str(version))
 
 
-class _RoundsReader(ABC):
+class RoundsReader(ABC):
     """Divides a run into rounds and marks the ones that cannot be measured. A subclass measures the rest.
 
     Args:
@@ -146,7 +165,7 @@ class _RoundsReader(ABC):
     def __init__(self, name: str, ops: Sequence[Op]) -> None:
         self._name, self._ops = name, ops
         self.timeline = Timeline.of(ops)
-        self._table = table_of(ops, self.timeline)
+        self.table = table_of(ops, self.timeline)
         self.harmless_ns = 0
         """A CPU stall that is shorter than this does not spoil a round."""
 
@@ -186,17 +205,17 @@ class _RoundsReader(ABC):
 
     def _was_delayed(self, start_ns: int, end_ns: int) -> bool:
         """Returns True if a host woke up late between two times, by enough to spoil a measurement."""
-        delays = cpu.delays(self._table, self._table.run.ensemble, start_ns, end_ns)
+        delays = cpu.delays(self.table, self.table.run.ensemble, start_ns, end_ns)
         return any(delay.longest_ns >= self.harmless_ns for delay in delays)
 
 
-class _ServerRounds(_RoundsReader):
+class _ServerRounds(RoundsReader):
     """Measures servers that elect their leader. `writes` has the sorted times of all acknowledged writes."""
 
     def __init__(self, name: str, ops: Sequence[Op], writes: list[int]) -> None:
         super().__init__(name, ops)
         self._writes = writes
-        self._changes = [change.plain() for change in elections_of(self.timeline, self._table) if change.old_leader]
+        self._changes = [change.plain() for change in elections_of(self.timeline, self.table) if change.old_leader]
 
     def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:
         """Yields (fault, start, end) for each round. It ends at the next fault or at the recovery phase."""
@@ -214,13 +233,13 @@ class _ServerRounds(_RoundsReader):
         """Returns `round_` with its longest times without a leader and without writes, and its outcome."""
         start_ns, longest_ns, open_ns = fault.took_effect, 0, 0
         is_gradual = fault.type == ReplaceMember.name  # a replacement has many steps, so its outage may begin later
-        for since, until in run_stats.outages(self._table):
+        for since, until in run_stats.outages(self.table):
             began = start_ns if since <= (fault.started or fault.since) and not is_gradual else since
             if fault.since < until <= end_ns:
                 longest_ns = max(longest_ns, until - began)
             elif since < end_ns < until:
                 open_ns = end_ns - began
-        is_late = max(open_ns, longest_ns) > self._table.run.convergence_ns
+        is_late = max(open_ns, longest_ns) > self.table.run.convergence_ns
         if open_ns and not is_late:  # on a busy machine, the next fault may come too early
             return round_
         first = bisect.bisect_left(self._writes, start_ns)
@@ -233,51 +252,6 @@ class _ServerRounds(_RoundsReader):
             without_writes_ms=_longest_gap_ms([before[-1], *during, end_ns]) if before else None,
             quiet_ms=_longest_gap_ms(before) if len(before) > 1 else None,
             change=next((change for change in self._changes if fault.since <= change.since < end_ns), None),
-        )
-
-
-class _LeaseRounds(_RoundsReader):
-    """Measures candidates that compete for a lease."""
-
-    def __init__(self, folder: Path, lease: LeaseTerms) -> None:
-        super().__init__(folder.name, list(ordered(read(folder))))
-        verdict = check(folder)
-        findings = [finding for result in verdict.results for finding in result.findings]
-        self._overlaps = [finding for finding in findings if finding.code == "overlap"]
-        self._changes = [failover.plain() for failover in lease_failovers_of(self.timeline)]
-        self._lease = lease
-        self.harmless_ns = round(HARMLESS_LEASES * lease.duration_ns)
-
-    def spans(self) -> Iterator[tuple[InjectedFault, int, int]]:
-        """Returns (fault, start, end) for each round, without the last one if the run ended before recovery."""
-        faults = sorted(self.timeline.faults.values(), key=lambda fault: fault.since)
-        times = [*(fault.took_effect for fault in faults), self.timeline.shutdown]
-        recoveries = [phase.time for phase in self.timeline.phases if phase.phase == "majority"]
-        is_cut_short = bool(faults) and max(recoveries, default=-1) < faults[-1].since
-        return zip(faults[:-1] if is_cut_short else faults, times, times[1:], strict=False)
-
-    def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
-        """Returns `round_` with the time until another candidate took over, the overlap, and the outcome."""
-        start_ns, leaderships = fault.took_effect, self.timeline.lease_leaderships
-        hit = set(fault.targets).difference(self.timeline.voters)  # empty if only the lock service was hit
-        rivals = [span for span, leadership in leaderships.spans() if hit and leadership.host not in hit]
-        first_ns = next((span.since for span in rivals if span.until > start_ns and span.since < end_ns), None)
-        gaps = [(max(since, start_ns), until) for since, until in leaderships.gaps(self._table, end_ns)]
-        if first_ns is not None and first_ns < start_ns:
-            return replace(round_, outcome="contested")
-        longest_ns = max([0, *(until - since for since, until in gaps)])
-        round_ = replace(round_, without_work_ms=to_ms(longest_ns))
-        if longest_ns > self._lease.failover_deadline_ns:
-            return replace(round_, outcome="no leader")
-        if first_ns is None and gaps and gaps[-1][1] == end_ns:
-            return round_
-        overlaps_s = [found.numbers["overlap_s"] for found in self._overlaps if start_ns <= (found.since or 0) < end_ns]
-        return replace(
-            round_,
-            outcome="led",
-            lease_failover_ms=None if first_ns is None else to_ms(first_ns - start_ns),
-            overlap_ms=1000.0 * max(overlaps_s, default=0),
-            change=next((change for change in self._changes if start_ns <= change.until < end_ns), None),
         )
 
 

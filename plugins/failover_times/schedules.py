@@ -7,10 +7,6 @@ takes as long as the system needs, and shows whether a leader was elected within
 
 The faults of a run are shuffled, so that no fault always follows the same other fault.
 
-With a lease, each fault hits the candidate that is working as leader. It outlasts the lease, and stays active until
-another candidate takes over or the deadline has passed. The next fault waits for two lease durations, in which the old
-candidate can stop and compete again.
-
 Member replacements get short runs of their own, because each uses up a spare host. Such a round lasts until the
 membership change is decided. The user's own hosts have no spares, so there the new server reuses the old server's host.
 """
@@ -29,6 +25,7 @@ from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from onethrone.harness.runs.scheduling.run_schedule import missing_roles, over_limits, run_op_value, why_no_change
+from onethrone.harness.systems import registry
 from onethrone.harness.util.formats.toml import did_you_mean
 from onethrone.nemesis.fault_types.interface import PROCESS
 from onethrone.nemesis.fault_types.members import SAME, ReplaceMember
@@ -36,7 +33,7 @@ from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import APPLICATION
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
+from onethrone.plugins.failover_times.rounds import timing_of
 
 ROUNDS_PER_RUN = 20
 """Maximum number of rounds in one run.  They take two to three minutes, which limits the cost of a failed run."""
@@ -57,11 +54,6 @@ WARM_UP_S, RECOVERY_S = 2.0, 1.0
 REST_S, JITTER_S = 1.5, 1.0
 """Minimum seconds from a settled cluster to the next fault, so that clients can reconnect, and the random extra."""
 
-FAULT_LEASES, REST_LEASES, JITTER_LEASES = 1.5, 2.0, 0.5
-"""In lease durations: the minimum length of a fault, the rest after it, and the random extra. Renewals are at most half
-a lease apart, so with this jitter a fault may start at any point between two renewals."""
-LEASE_RUN_S = 300.0
-"""About how long a run with a lease takes."""
 
 CLIENTS_PER_SERVER = 3
 OPERATIONS_PER_S = 100.0
@@ -119,9 +111,10 @@ def check_names(names: Sequence[str]) -> None:
 def check_faults(plan: Plan, names: Sequence[str]) -> None:
     """Raises UsageError if a fault does not exist, does not apply to the system, or exceeds the plan's limits."""
     check_names(names)
-    profile = system_of(plan).profile()
+    timing = timing_of(registry.plugins_of(plan.system))
+    contenders = timing.contenders(system_of(plan).profile()) if timing else []
     for name in names:
-        for host in profile.candidates or host_names(plan):
+        for host in contenders or host_names(plan):
             if reason := system_of(plan).server(host).unsupported_faults.get(faults()[name].type):
                 raise UsageError(f"{name}: {reason}", where="--faults")
         fault = msgspec.structs.replace(faults()[name], params=_replacement_params(plan))
@@ -141,8 +134,8 @@ def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Sc
     `number` is the number of the run, and is used as its seed. Member replacements run only after all other faults.
     """
     system, servers = system_of(plan), len(host_names(plan))
-    if (lease := system.profile().lease) is not None:
-        return plan.replace(seed=number), _lease_schedule(_next_rounds(rounds), number, servers, lease)
+    if timing := timing_of(registry.plugins_of(plan.system)):
+        return plan.replace(seed=number), timing.schedule(plan, _next_rounds(rounds), number)
     if rounds.keys() <= REPLACEMENTS.keys():
         names = _next_rounds(rounds)[:REPLACEMENTS_PER_RUN]
         return plan.replace(seed=number, workload=workload(servers)), _replacement_schedule(plan, names, number)
@@ -168,24 +161,6 @@ def _next_rounds(rounds: Mapping[str, int]) -> list[str]:
     return [fault for turn in turns for fault, count in rounds.items() if turn < count][:ROUNDS_PER_RUN]
 
 
-def _lease_schedule(names: list[str], number: int, servers: int, lease: LeaseTerms) -> Schedule:
-    """Returns a shuffled schedule for lease candidates, with as many of `names` as fit in about 5 minutes."""
-    for_s, rest_s = (round(leases * lease.duration_s, 3) for leases in (FAULT_LEASES, REST_LEASES))
-    names = names[: max(len(set(names)), int(LEASE_RUN_S / (for_s + rest_s)))]
-    hits = _shuffled(names, number, for_s, JITTER_LEASES * lease.duration_s)
-    return Schedule.in_sequence(
-        (msgspec.structs.replace(hit, after=CONVERGED, until=CONVERGED) for hit in hits),
-        seed=number,
-        servers=servers,
-        warm_up_s=lease.duration_s,
-        rest_s=rest_s,
-        majority_recovery_s=RECOVERY_S,
-        full_recovery_s=RECOVERY_S,
-        until=CONVERGED,
-        lease_time_s=lease.duration_s,
-    )
-
-
 def _replacement_params(plan: Plan) -> dict[str, str]:
     """Returns a member replacement's parameters: on the user's own hosts, it must reuse the same host."""
     return {} if host_spec(plan.hosts).provisioned else {"onto": SAME}
@@ -197,7 +172,7 @@ def _replacement_schedule(plan: Plan, names: Sequence[str], number: int) -> Sche
     return _in_sequence(
         (
             msgspec.structs.replace(hit, params=params, after=CONVERGED, until=CONVERGED)
-            for hit in _shuffled(names, number, REST_S, JITTER_S)
+            for hit in shuffled(names, number, REST_S, JITTER_S)
         ),
         seed=number,
         servers=len(host_names(plan)),
@@ -207,7 +182,7 @@ def _replacement_schedule(plan: Plan, names: Sequence[str], number: int) -> Sche
 
 def _schedule(names: Sequence[str], number: int, servers: int, for_s: float) -> Schedule:
     """Returns a schedule of these faults, shuffled with the seed `number`, each lasting `for_s` seconds."""
-    return _in_sequence(_shuffled(names, number, for_s, JITTER_S), seed=number, servers=servers)
+    return _in_sequence(shuffled(names, number, for_s, JITTER_S), seed=number, servers=servers)
 
 
 _in_sequence = partial(
@@ -220,7 +195,7 @@ _in_sequence = partial(
 )
 
 
-def _shuffled(names: Sequence[str], seed: int, for_s: float, jitter_s: float) -> list[FaultSpec]:
+def shuffled(names: Sequence[str], seed: int, for_s: float, jitter_s: float) -> list[FaultSpec]:
     """Returns the named faults in random order, each lasting `for_s` and delayed by up to `jitter_s` seconds."""
     rng, order = random.Random(seed), list(names)
     rng.shuffle(order)

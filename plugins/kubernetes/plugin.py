@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.declarations.systems import SystemLoader, Unlisted
-from onethrone.plugin import Plugin
+from onethrone.plugin import Campaigning, Plugin
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
+    from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
 
 
@@ -92,9 +94,22 @@ def _platform() -> type[Platform]:
     return KubernetesPlatform
 
 
+def _series_rules() -> SeriesRules:
+    from onethrone.plugins.kubernetes.series import KubernetesSeries
+
+    return KubernetesSeries()
+
+
+def _regression_tests() -> RegressionTests:
+    from onethrone.plugins.kubernetes.regression_test import KubernetesTests
+
+    return KubernetesTests()
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
+    campaigns=(Campaigning(tests=_regression_tests, series=_series_rules),),
     systems=(Unlisted("labeled", _labeled),),
     system_loaders=(SystemLoader(noun="Kubernetes manifest", refuse=_refuse_as_system),),
     platforms=(PlatformLoaders(_traits, _platform),),

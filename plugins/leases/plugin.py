@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
-from onethrone.plugin import Plugin
+from onethrone.plugin import Campaigning, Plugin
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.campaign.jobs.extension import CampaignCounting
     from onethrone.harness.runs.activity import Activity
+    from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
 
 
@@ -52,12 +54,51 @@ def _file_kind() -> object:
     return LeaseFileKind()
 
 
+def _worker_inputs() -> object:
+    from onethrone.plugins.leases.worker_inputs import LockServiceInputs
+
+    return LockServiceInputs()
+
+
+def _campaign_counting() -> CampaignCounting:
+    from onethrone.plugins.leases.campaign_counting import LeaseCounting
+
+    return LeaseCounting()
+
+
+def _series_rules() -> SeriesRules:
+    from onethrone.plugins.leases.series import LeaseSeries
+
+    return LeaseSeries()
+
+
+def _failover_timing() -> object:
+    from onethrone.plugins.leases.failover_timing import LeaseTiming
+
+    return LeaseTiming()
+
+
+def _bisect_subject() -> object:
+    from onethrone.plugins.leases.bisect_subject import CandidateLibrary
+
+    return CandidateLibrary()
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
+    campaigns=(Campaigning(series=_series_rules, counting=_campaign_counting),),
+    extends=(
+        "bisect",
+        "failover_times",
+        "dask",
+    ),
     offers=(
         Offer("onethrone system", "leases", _file_kind),
         Offer("onethrone.systems", "CandidateReport", _op_report),
+        Offer("bisect", "lease", _bisect_subject),
+        Offer("failover_times", "leases", _failover_timing),
+        Offer("dask", "leases", _worker_inputs),
     ),
     system_loaders=(
         SystemLoader(

@@ -32,10 +32,20 @@ def _log_formats() -> object:
     return TomlLogFormats()
 
 
+def _worker_inputs() -> object:
+    from onethrone.plugins.system_files.worker_inputs import SystemFileInputs
+
+    return SystemFileInputs()
+
+
 PLUGIN = Plugin(
     name="system_files",
     summary="Tests a system that a TOML file describes.",
-    offers=(Offer("log formats", "toml", _log_formats),),
+    extends=("dask",),
+    offers=(
+        Offer("log formats", "toml", _log_formats),
+        Offer("dask", "system_files", _worker_inputs),
+    ),
     system_loaders=(SystemLoader(noun="system file", load=_system_from, suffixes=(".toml",), rank=100),),
     commands=(
         Subcommand("system", "Describe your own system in a TOML file, and check it.", "Test your system", _command),

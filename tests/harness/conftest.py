@@ -1,6 +1,5 @@
 """Fixtures that the tests of several of the controller's packages share."""
 
 from tests.support.browser import chromium, open_report
-from tests.support.dask_cluster import cluster
 
-__all__ = ["chromium", "cluster", "open_report"]
+__all__ = ["chromium", "open_report"]

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import pytest
 
-from onethrone.harness.simulator.sweep import DaskClusterGone, workers_of
+from onethrone.harness.simulator.sweep import WorkersGone
 from tests.support.paths import ROOT
 
 DEADLINE_S = 120.0
@@ -73,7 +73,9 @@ def _until(condition: Callable[[], bool]) -> None:
 
 
 def _threads(address: str) -> int:
+    from onethrone.plugins.dask.cluster import workers_of  # the core's tests load this module too
+
     try:
         return workers_of(address)
-    except DaskClusterGone:
+    except WorkersGone:
         return 0

@@ -20,6 +20,7 @@ from onethrone.checker import catalog
 from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE
 from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.ledger import LOST_WRITE
 from onethrone.checker.model.results import Severity
 from onethrone.checker.model.wording import describe_cluster
@@ -33,7 +34,6 @@ from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.planning.plan import VIOLATION, CampaignPlan, fault_sets_of, system_label
 from onethrone.harness.plan import warning_policy
 from onethrone.harness.systems.notation import FILE
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 _WORDS = ("failed", "inconclusive", "expected", "passed")
 
@@ -232,20 +232,16 @@ class SystemResult(NamedTuple):
     @property
     def facts(self) -> list[str]:
         """Sentences that apply whatever the verdict is: findings that are not failures, and the longest times."""
-        applications = [f"Downtime: {line}." for line in self.counts.application_lines]
-        return [text for text in (self.counts.remarks, *applications, self.counts.longest.sentence) if text]
-
-    @property
-    def checked_lease(self) -> bool:
-        """True if the checked guarantees are those of a lease test."""
-        return catalog.election_of(self.counts.checked) == THROUGH_LEASE
+        downtimes = [f"Downtime: {line}." for line in self.counts.downtime_lines]
+        return [text for text in (self.counts.remarks, *downtimes, self.counts.longest.sentence) if text]
 
     @property
     def writes_unchecked(self) -> bool:
         """True if the system passed, although no run checked for lost writes."""
         counts = self.counts
         is_counted = counts.lost_writes_counted or LOST_WRITE in counts.warnings or LOST_WRITE in counts.accepted
-        return bool(self.checked) and not (self.checked_lease or is_counted or "durability" in counts.checked)
+        has_writes = catalog.election_of(counts.checked) == AMONG_SERVERS  # otherwise the servers are not under test
+        return bool(self.checked) and has_writes and not (is_counted or "durability" in counts.checked)
 
     @property
     def label(self) -> str:

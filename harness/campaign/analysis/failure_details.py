@@ -19,16 +19,20 @@ from onethrone.checker import catalog
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.model.schema import InvalidValue
 from onethrone.checker.text.plural import plural
+from onethrone.harness import UsageError
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import ImpactRate, Rate, SystemFailure
 from onethrone.harness.campaign.analysis.failure_chart import FailureChart, chart
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
-from onethrone.harness.plan.file import is_on_kubernetes
+from onethrone.harness.plan import keys
 from onethrone.harness.report import next_steps as steps
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
 from onethrone.harness.report.next_steps import KnownFinding, NextStep
+from onethrone.harness.reproduce.shrink_on_hosts.extension import (
+    regression_tests,
+)
 from onethrone.harness.reproduce.shrink_on_hosts.pytest_file import runs_needed
 from onethrone.harness.results.folder import FAILURES, resolve
 from onethrone.harness.results.rerun import rerun_command
@@ -37,6 +41,7 @@ from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.series import symptoms
 from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.formats import toml
 
 READ_MAX = 12
 """Maximum number of failures whose runs are read again.  The others get one command."""
@@ -314,6 +319,16 @@ def _example_from_worst_run(failure: SystemFailure, folder: str, reading: _Reche
     )
 
 
+def _consent_options(case: Path) -> list[str]:
+    """Returns the pytest options, with placeholders, that allow the test of a case to use its platform."""
+    try:
+        document = toml.read(case / "plan.toml")  # only as data, since the campaign may be untrusted
+    except UsageError:
+        return []
+    extensions = regression_tests(keys.owners(key for key, value in document.items() if value))
+    return [f"{each.consent_option}={each.consent_placeholder}" for each in extensions if each.consent_option]
+
+
 def _test_commands(campaign: Path, cases: list[SmallestCase], fix: str, system: str) -> Iterator[NextStep]:
     """Yields the pytest commands for the quickest regression test: first on the release `fix`, if given, then as is."""
     quickest = min((each for each in cases if each.case.test), key=lambda each: each.test_runs, default=None)
@@ -324,8 +339,7 @@ def _test_commands(campaign: Path, cases: list[SmallestCase], fix: str, system: 
         own = (path for path in sorted(test.parent.parent.glob("*.toml")) if path.name != "plan.toml")
         command = ["pytest", str(test), "--onethrone-system", f"{next(own, system)}@{fix}"]
         yield NextStep(f"{steps.TRY_FIX} ({plural(quickest.test_runs, 'run')})", shlex.join(command))
-    consent = ["--onethrone-allow-context=YOUR_CONTEXT"] if is_on_kubernetes(test.parent.parent) else []
-    command = ["pytest", str(test), *consent]
+    command = ["pytest", str(test), *_consent_options(test.parent.parent)]
     yield NextStep(f"Run the regression test for the {quickest.case.guarantee} violation", shlex.join(command))
 
 

@@ -11,7 +11,7 @@ two bugs may occur in one run. The rules:
 3.  A failure is one group plus the groups that are directly related to it. Chains do not count, because two bugs may
     have the same symptom. The group whose violation most often comes first is picked first, as it is closest to a
     cause.
-4.  The failures of two applications are never related.
+4.  The failures of two services are never related.
 
     g1  double-vote, then lost-write       one failure
     g2  lost-write
@@ -47,10 +47,10 @@ def failures_among(groups: Iterable[FailureGroup], targets: Collection[str]) -> 
     def is_related(one: FailureGroup, other: FailureGroup) -> bool:
         together = sum(min(runs[_code(one)], runs[_code(other)]) for runs in codes.values())
         is_usual = 2 * together >= min(overall[_code(one)], overall[_code(other)])
-        applications = {one.failure.signature.application, other.failure.signature.application} - {""}
+        services = {one.failure.signature.service, other.failure.signature.service} - {""}
         return (
             is_usual
-            and len(applications) <= 1
+            and len(services) <= 1
             and one.failure.signature.bug == other.failure.signature.bug
             and not _need_different_faults(one, other)
         )

@@ -64,7 +64,7 @@ def _outages_s(outcome: JobOutcome) -> dict[str, float]:
     """Returns a run's longest time without a leader, and its other outages that were longer, by their descriptions."""
     leaderless_s = outcome.longest.leaderless_s or 0
     others = {"without an acknowledged write": outcome.longest.without_write_s or 0}
-    others |= {f"of downtime for {name}": totals.downtime_s for name, totals in outcome.applications.items()}
+    others |= {f"of downtime for {name}": totals.downtime_s for name, totals in outcome.downtimes.items()}
     longer = {what: length_s for what, length_s in others.items() if length_s > leaderless_s}
     return {"without a leader": leaderless_s, **longer} if leaderless_s else longer
 

@@ -21,8 +21,8 @@ from onethrone.checker.conclusions.summary import LongestTimes
 from onethrone.checker.model.levels import NO_POLICY, WarningPolicy
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
-from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.downtime import DowntimeTotals
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.jobs.outcome import FaultImpactCounts, JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
@@ -169,18 +169,18 @@ class RunList:
         return all(each.verdict == "discarded" for each in self._outcomes if getattr(each.longest, name) == time_s)
 
     @cached_property
-    def applications(self) -> dict[str, ApplicationTotals]:
-        """The worst downtime, and the total lost and duplicated writes, of each of the user's applications, by name."""
-        totals: dict[str, ApplicationTotals] = {}
+    def downtimes(self) -> dict[str, DowntimeTotals]:
+        """The worst downtime, and the total lost and duplicated writes, of each measured service, by name."""
+        totals: dict[str, DowntimeTotals] = {}
         for outcome in self._outcomes:
-            for name, of_run in outcome.applications.items():
-                totals[name] = totals.get(name, ApplicationTotals()) + of_run
+            for name, of_run in outcome.downtimes.items():
+                totals[name] = totals.get(name, DowntimeTotals()) + of_run
         return totals
 
     @property
-    def application_lines(self) -> list[str]:
-        """A clause for each of the user's applications, with its worst downtime and its lost and duplicated writes."""
-        return [totals.describe(name) for name, totals in self.applications.items()]
+    def downtime_lines(self) -> list[str]:
+        """A clause for each measured service, with its worst downtime and its lost and duplicated writes."""
+        return [totals.describe(name) for name, totals in self.downtimes.items()]
 
     # ---- findings that are not failures ----------------------------------------------------------------------------
 

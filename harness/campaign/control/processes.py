@@ -29,10 +29,11 @@ from onethrone.harness.campaign.workers import (
     Worker,
 )
 from onethrone.harness.plan import speedup, written_schedule
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import ChildProcess
+from onethrone.harness.runs.series.extension import shrink_limits
 from onethrone.harness.runs.series.runner import with_schedule
 from onethrone.harness.systems import registry
 from onethrone.nemesis.schedule import Schedule
@@ -122,8 +123,8 @@ class JobProcesses:
 
         Saves that schedule in `folder`, and notes in `spec` whether it had to be shortened. Raises OSError.
         """
-        available_s, lease = self._session.time.left_s() - OVERHEAD_S, system_of(run).profile().lease
-        schedule = confirmation.shortened(whole, last_fault, available_s, lease)
+        available_s = self._session.time.left_s() - OVERHEAD_S
+        schedule = confirmation.shortened(whole, last_fault, available_s, shrink_limits(run).time_unit_s)
         spec.is_shortened = schedule is not whole
         spec.omits_suspect_faults = confirmation.omits_first_faults(schedule, whole)
         schedule.save(file := folder.absolute() / "schedule.json")

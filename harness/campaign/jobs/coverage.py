@@ -12,9 +12,7 @@ hundred numbers, and quantiles are accurate to 6 %.
 
 In a run with many groups, only the elections of the last group that was created before the faults are counted.
 
-Where candidates compete for a lease, an election is a failover to another candidate. It lasts from the fault that cost
-the old holder its lease until the new holder first works as leader, as in `onethrone failover`. So a failover that no
-fault explains has no duration.
+If the contenders are not the servers, their plug-in times the failovers (`harness.campaign.jobs.extension`).
 
 Example: `read_history(path)` of a run in which the leader was killed once:
 
@@ -42,13 +40,12 @@ from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.loading import load_readable
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.text.plural import plural
+from onethrone.harness.campaign.jobs.extension import ElectionCounting, installed_elections
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.targets import TARGETS
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
-from onethrone.plugins.leases.report.failovers import lease_failovers_of
 
 BINS_PER_DECADE = 20
 SLOWEST, SLOWEST_SHOWN = 10, 3
@@ -124,8 +121,8 @@ class Coverage(msgspec.Struct):
 
     See `checker.analysis.failovers`.
     """
-    lease: bool = False
-    """Whether candidates competed for a lease."""
+    has_outside_contenders: bool = msgspec.field(default=False, name="lease")
+    """Whether the leaders were not servers."""
     scenarios: dict[str, Reach] = {}
     """For each scenario, how often it was tried, and how often it hit its target situation."""
     pairs: dict[str, Reach] = {}
@@ -136,7 +133,13 @@ class Coverage(msgspec.Struct):
     @property
     def election(self) -> ElectionKind:
         """How the leaders of these runs were chosen."""
-        return THROUGH_LEASE if self.lease else AMONG_SERVERS
+        return self.counting.kind if self.counting else AMONG_SERVERS
+
+    @property
+    def counting(self) -> ElectionCounting | None:
+        """The plug-in's description of these elections, or None for elections among servers."""
+        # The journal does not say which kind of election it was. Only labels depend on this guess.
+        return next(iter(installed_elections()), None) if self.has_outside_contenders else None
 
     def add(self, other: Coverage) -> None:
         """Merges the coverage of other runs into this one."""
@@ -149,7 +152,7 @@ class Coverage(msgspec.Struct):
         self.epochs += other.epochs
         if other.failovers is not None:
             self.failovers = (self.failovers or 0) + other.failovers
-        self.lease |= other.lease
+        self.has_outside_contenders |= other.has_outside_contenders
         self.snapshots += other.snapshots
         for name, reach in other.scenarios.items():
             self.scenarios[name] = self.scenarios[name] + reach if name in self.scenarios else reach
@@ -206,8 +209,12 @@ class Coverage(msgspec.Struct):
 def read_history(path: Path) -> Coverage:
     """Returns the coverage of a history file, or of a run's folder. Raises HistoryError."""
     history = read(path)
-    has_lease = Timeline.of(islice(history, 1)).lease is not None
-    return of_lease(Timeline.of(history)) if has_lease else of_server_elections(of_measured_group(history))
+    kind = Timeline.of(islice(history, 1)).election
+    if kind != AMONG_SERVERS:
+        for counting in installed_elections():
+            if counting.kind == kind:
+                return _of_outside_contenders(Timeline.of(history), counting)
+    return of_server_elections(of_measured_group(history))
 
 
 def of_server_elections(ops: Iterable[Op]) -> Coverage:
@@ -245,13 +252,11 @@ def _actions(steps: Iterable[tuple[int, FaultStep]]) -> Iterator[tuple[int, str]
             yield time, action
 
 
-def of_lease(timeline: Timeline) -> Coverage:
-    """Returns the coverage of a run whose candidates compete for a lease."""
-    covered = Coverage(epochs=timeline.lease_leaderships.count, lease=True)
+def _of_outside_contenders(timeline: Timeline, counting: ElectionCounting) -> Coverage:
+    covered = Coverage(epochs=counting.leaderships(timeline), has_outside_contenders=True)
     covered.record_faults(timeline.faults.values())
-    for failover in lease_failovers_of(timeline):
-        if failover.old_leader != failover.new_leader and (cause := failover.blame.disruption):
-            covered.record_election(max(0, failover.until - cause.since) / 1e6, cause.fault.type, cause.since / 1e9)
+    for failover in counting.failovers(timeline):
+        covered.record_election(*failover)
     return covered
 
 

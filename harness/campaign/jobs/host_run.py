@@ -41,7 +41,7 @@ from onethrone.checker.model.schema import OUT_OF_TIME, InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
-from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
+from onethrone.harness.campaign.jobs.extension import counting_of
 from onethrone.harness.campaign.jobs.fast_findings import Suspected
 from onethrone.harness.campaign.jobs.outcome import JobOutcome, failure_of
 from onethrone.harness.campaign.journal import Job, JobSpec, read_spec
@@ -54,8 +54,6 @@ from onethrone.harness.runs.series import pool
 from onethrone.harness.runs.series.child import exit_reason
 from onethrone.harness.runs.series.process import Ending, ending_of
 from onethrone.harness.util.process import exit_codes, signals
-from onethrone.plugins.applications.checker.verdict_part import summaries_of
-from onethrone.plugins.leases.checker.store_failovers import NO_STORE_FAILOVER
 
 COMPACT_FILES = (
     "results.json",
@@ -73,9 +71,7 @@ HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Reason codes that blame an inconclusive run on its hosts."""
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "disturbed"})
 """Reason codes that blame an inconclusive run on the system under test. Such a run is not discarded."""
-TOO_SHORT_REASONS = frozenset(
-    {*failovers.CODES, NOT_TESTED, NO_CHANGE.code, NO_FAULT.code, NO_STORE_FAILOVER.code, OUT_OF_TIME, UNTESTED}
-)
+TOO_SHORT_REASONS = frozenset({*failovers.CODES, NOT_TESTED, NO_CHANGE.code, NO_FAULT.code, OUT_OF_TIME, UNTESTED})
 """Reason codes that only say that a run tested too little."""
 ORPHAN_S = 3600
 """Seconds after which a run that hangs while it saves its outcome ends itself, in case its controller has died."""
@@ -168,7 +164,8 @@ def _keep_findings(verdict: Verdict, job: Job, outcome: JobOutcome, *, is_comple
     outcome.note_findings(verdict)
     if not job.bug:
         outcome.longest = verdict.longest
-        outcome.applications = {one.name: ApplicationTotals.of(one) for one in summaries_of(verdict)}
+        for extension in counting_of(verdict.plugins):
+            outcome.downtimes |= extension.downtimes(verdict)
     if has_no_verdict and not is_complete:
         uncertain = {code for code, kind in catalog.violation_types().items() if kind.needs_whole_run}
         outcome.warnings = {code: count for code, count in outcome.warnings.items() if code not in uncertain}
@@ -198,6 +195,8 @@ def _tested_too_little(verdict: Verdict, spec: JobSpec) -> bool:
     codes = {reason.code for reason in verdict.inconclusive}
     if spec.job.confirms or spec.omits_suspect_faults or (spec.job.repeats and OUT_OF_TIME in codes):
         return verdict.valid is not False
+    for extension in counting_of(verdict.plugins):
+        codes -= extension.too_short_reasons
     return verdict.valid_in_campaign == "unknown" and codes <= TOO_SHORT_REASONS
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.planning.plan import CampaignPlan
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.series.child import INTERRUPTED, ChildProcess, exit_reason
 from onethrone.harness.runs.series.deadlines import RunDeadlines
@@ -57,7 +58,7 @@ class JobLauncher:
         A run that `may_download` or build its system gets much longer to prepare its hosts.
         """
         limits = self._limits
-        is_slow = may_download or run.kubernetes.enabled  # an installation has its own timeout
+        is_slow = may_download or platform_traits(run).provides_hosts  # an installation has its own timeout
         hosts_s = max(limits.hosts_s, DEADLINES.hosts_s) if is_slow else limits.hosts_s
         deadlines = RunDeadlines(length_s, hosts_s, limits.slack_s, limits.check_s, limits.end_s)
         return RunProcess(run, folder, folder, deadlines, in_campaign=True, end_by=end_by)

@@ -28,8 +28,8 @@ from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.dns_outages import name_cause
 from onethrone.harness.campaign.jobs import warning_counts
-from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.downtime import DowntimeTotals
 from onethrone.harness.campaign.jobs.fast_findings import Misses, Suspected
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
@@ -52,8 +52,8 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
     """The planted bug; empty for the correct server."""
     expected: bool = False
     """Whether the run's target expects a violation."""
-    application: str = ""
-    """The user's application or service that failed, if the violation is about one."""
+    service: str = msgspec.field(default="", name="application")
+    """The service that failed, if the violation is about one."""
 
     @property
     def is_custom(self) -> bool:
@@ -179,8 +179,8 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
 
     # What the run found, besides a failure.
     longest: LongestTimes = LongestTimes()
-    applications: dict[str, ApplicationTotals] = {}
-    """What happened to each of the user's applications, by name."""
+    downtimes: dict[str, DowntimeTotals] = msgspec.field(default_factory=dict, name="applications")
+    """What `CampaignCounting.downtimes` measured, by the service's name."""
     warnings: dict[str, WarningCount] = {}
     accepted: list[str] = []
     """The codes of the warnings that the user accepts."""

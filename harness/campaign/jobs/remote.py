@@ -8,8 +8,14 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING, Protocol
 
+from onethrone.extension import ExtensionPoint, Named, PluginError
 from onethrone.harness.plan.schema import Plan
+
+if TYPE_CHECKING:
+    from onethrone.harness.campaign.planning.plan import CampaignPlan
+    from onethrone.harness.simulator.sweep import WorkerPool
 
 
 class JobLost(Exception):
@@ -63,3 +69,48 @@ class RemoteMachines:
 
     def close(self) -> None:
         """Ends all jobs, and disconnects."""
+
+
+class WorkerCluster(ABC):
+    """A kind of compute cluster for `campaign` and `simulate`. `scheduler` is the address that --scheduler gives."""
+
+    @abstractmethod
+    def capacity(self, scheduler: str, quiet: bool) -> int:
+        """Returns how many tasks the cluster runs at once. Raises UsageError if it cannot be reached, or has none."""
+
+    @abstractmethod
+    def pool(self, scheduler: str) -> WorkerPool:
+        """Returns an executor for simulated runs. Raises WorkersGone."""
+
+    @abstractmethod
+    def check_plan(self, plan: CampaignPlan) -> None:
+        """Raises UsageError if workers could not take this campaign's runs. It contacts nobody."""
+
+    @abstractmethod
+    def machines(self, scheduler: str, campaign: Path, plan: CampaignPlan) -> RemoteMachines:
+        """Returns the machines for one session of the campaign in this folder. Raises UsageError."""
+
+
+class _Declared(Protocol):
+    @property
+    def workers(self) -> Named[WorkerCluster] | None: ...
+
+
+_CAMPAIGNS: ExtensionPoint[_Declared] = ExtensionPoint("campaigns")
+
+
+def _installed_clusters() -> list[Named[WorkerCluster]]:
+    return [declared.workers for _, declared in _CAMPAIGNS.installed() if declared.workers]
+
+
+def cluster_noun() -> str:
+    """Returns what the help calls the cluster of --scheduler. It loads no plug-in."""
+    return " ".join([*(cluster.name for cluster in _installed_clusters()[:1]), "cluster"])
+
+
+def worker_cluster() -> WorkerCluster:
+    """Loads the kind of cluster that --scheduler connects to. Raises PluginError unless exactly one is installed."""
+    clusters = _installed_clusters()
+    if len(clusters) != 1:
+        raise PluginError(f"--scheduler needs one plug-in that provides workers, but {len(clusters)} are installed.")
+    return clusters[0].load()

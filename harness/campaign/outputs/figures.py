@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from onethrone.checker.text.vocabulary import Vocabulary
@@ -30,8 +31,6 @@ _TARGETS = {
     "random": "a random server",
     "all": "all servers",
     "elected": "newly elected leader",
-    "working": "candidate working as leader",
-    "waiting": "waiting candidate",
     "store": "the whole lock service",
     "store-leader": "the lock service's leader",
     "oldest": "each server in turn",
@@ -139,16 +138,17 @@ def by_target(covered: Coverage, words: Vocabulary) -> Matrix:
     first.
     """
     table: dict[str, Counter[str]] = {}
+    labels = {**_TARGETS, **covered.counting.target_names} if covered.counting else _TARGETS
     for fault_type, targets in covered.faults.items():
         for target, count in targets.items():
-            table.setdefault(fault_type_noun(fault_type), Counter())[_describe_target(target, words)] += count
+            table.setdefault(fault_type_noun(fault_type), Counter())[_describe_target(target, words, labels)] += count
     columns = [column for column, _ in sum(table.values(), Counter()).most_common()]
     return Matrix(
         columns, {fault_type: [counts[column] for column in columns] for fault_type, counts in sorted(table.items())}
     )
 
 
-def _describe_target(target: str, words: Vocabulary) -> str:
+def _describe_target(target: str, words: Vocabulary, labels: Mapping[str, str]) -> str:
     """Returns the display text for a fault's target, with the system's own words for leader and follower."""
     roles = {"leader": words.leader, "follower": words.follower}
-    return " ".join(roles.get(word, word) for word in _TARGETS.get(target, target.replace("-", " ")).split())
+    return " ".join(roles.get(word, word) for word in labels.get(target, target.replace("-", " ")).split())

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis.overview import SystemOverview
+from onethrone.harness.campaign.jobs.extension import ElectionCounting
 from onethrone.nemesis import pairs
 from onethrone.nemesis.pairs import Aim, FaultPair
 
@@ -55,7 +56,7 @@ def pair_grid(system: SystemOverview, words: Vocabulary) -> PairGrid | None:
         reach = system.covered.pairs.get(pair.name, Reach())
         cells[_ORDERS[pair.order]][pair.first, pair.second] = GridCell(pair.name, reach)
     firsts, seconds = {pair.first for pair in possible}, {pair.second for pair in possible}
-    roles = _role_names(words, is_lease=system.covered.lease)
+    roles = _role_names(words, system.covered.counting)
     return PairGrid(
         _by_role((aim for aim in pairs.FIRST_AIMS if aim in firsts), roles),
         _by_role((aim for aim in pairs.SECOND_AIMS if aim in seconds), roles),
@@ -63,15 +64,11 @@ def pair_grid(system: SystemOverview, words: Vocabulary) -> PairGrid | None:
     )
 
 
-def _role_names(words: Vocabulary, *, is_lease: bool) -> dict[str, str]:
-    """Maps each role that a fault can hit to its label, in the system's `words` or, with `is_lease`, a lock's terms."""
+def _role_names(words: Vocabulary, counting: ElectionCounting | None) -> dict[str, str]:
+    """Maps each role that a fault can hit to its label, in the system's `words` or those of a plug-in's election."""
     names = {pairs.SAME: "same host", pairs.OTHERS: "all others"}
-    if is_lease:
-        return names | {
-            pairs.LEADER: "lease holder",
-            pairs.FOLLOWER: "waiting candidate",
-            pairs.COORDINATORS: "lock service",
-        }
+    if counting:
+        return {**names, **counting.role_names}
     return names | {pairs.LEADER: words.leader, pairs.FOLLOWER: words.follower}
 
 

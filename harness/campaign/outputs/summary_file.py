@@ -105,8 +105,8 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
     }
     if counts.warnings:
         fields["warnings"] = [warning_fields(results, warning) for warning in system.warnings]
-    if counts.applications:
-        fields["applications"] = msgspec.to_builtins(counts.applications)
+    if counts.downtimes:
+        fields["applications"] = msgspec.to_builtins(counts.downtimes)
     if counts.accepted:
         fields["accepted"] = counts.accepted
     if counts.misses.runs:

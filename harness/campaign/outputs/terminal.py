@@ -130,10 +130,10 @@ def _warning_rows(results: CampaignResults) -> Iterator[Row]:
 
 
 def _downtime(results: CampaignResults) -> Iterator[str]:
-    """Yields a line with the downtime and the lost writes of each of the user's applications, for each system."""
+    """Yields a line with the downtime and the lost writes of each measured service, for each system."""
     for system in results.verdict.systems:
         subject = f" ({system.label})" if _has_several_systems(results) or system.speedup != 1 else ""
-        yield from (f"{line}{subject}" for line in system.counts.application_lines)
+        yield from (f"{line}{subject}" for line in system.counts.downtime_lines)
 
 
 def _outage(results: CampaignResults) -> str:

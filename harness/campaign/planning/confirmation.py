@@ -17,10 +17,9 @@ from msgspec.structs import replace
 from onethrone.harness.reproduce.shrink_on_hosts.suspects import bursts, condensed
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 
-def shortened(schedule: Schedule, last_fault: str, available_s: float, lease: LeaseTerms | None) -> Schedule:
+def shortened(schedule: Schedule, last_fault: str, available_s: float, time_unit_s: float) -> Schedule:
     """Returns the schedule, cut down to the faults that lead up to `last_fault` if it exceeds `available_s` seconds.
 
     Later faults are dropped, and then the earliest groups of overlapping faults until the rest fits. The group with
@@ -34,7 +33,7 @@ def shortened(schedule: Schedule, last_fault: str, available_s: float, lease: Le
     following = groups[end][0] if end < len(groups) else None
     part = schedule
     for start in range(end):
-        part = condensed(schedule.only(fault for burst in groups[start:end] for fault in burst), lease)
+        part = condensed(schedule.only(fault for burst in groups[start:end] for fault in burst), time_unit_s)
         part = _with_expected_waits(part, schedule, following)
         if part.expected_s <= available_s:
             break

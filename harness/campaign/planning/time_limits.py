@@ -36,6 +36,7 @@ from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.first_runs import labs_at_start
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.campaign.planning.rotation import targets_on
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import system_of, time_limit_s
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
@@ -110,7 +111,8 @@ class RunLength:
 
         `took_s` is its total duration, of which at most `SETUP_MAX_S` beyond its history's length `history_s` counts.
         """
-        setup_max_s = math.inf if self._run.kubernetes.enabled else SETUP_MAX_S  # each run installs the system again
+        # A platform that provides the hosts installs the system again for each run.
+        setup_max_s = math.inf if platform_traits(self._run).provides_hosts else SETUP_MAX_S
         self._overheads_s.append(min(took_s, history_s + setup_max_s) - limit_s)
 
     def fits(self, left_s: float) -> bool:

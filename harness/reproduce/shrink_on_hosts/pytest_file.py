@@ -3,7 +3,6 @@
     test/test_pysyncobj_durability.py      the system, its release and settings, and the faults as data
     test/test_pysyncobj_durability.toml    only if the plan has other options, such as observers or deadlines
     test/thing.toml, thing.files/          only for a system file whose original is not on this machine
-    test/application-NAME.toml             likewise for an application, with its files in applications.files/
     .packed-test/                          a variant for packs, if the test needs the user's files. It runs a copy.
 
 The rules:
@@ -37,19 +36,25 @@ import msgspec
 import tomli_w
 
 from onethrone.checker.text.plural import plural
-from onethrone.harness.plan import custom, left_out, original_system, trust
+from onethrone.extension import NO_PARTS
+from onethrone.harness.plan import custom, keys, original_system, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.original_system import Original
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.reproduce.shrink_on_hosts.extension import (
+    RegressionDraft,
+    extensions_for,
+    identifier,
+    regression_tests,
+)
 from onethrone.harness.results import version
 from onethrone.harness.results.shrink_file import PACKED_TEST, TEST, ShrunkCase
 from onethrone.harness.runs.dry_run import describe_fault
 from onethrone.harness.runs.series import goals
+from onethrone.harness.runs.series.odds import miss_probability
 from onethrone.harness.systems import notation, registry
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.applications.plan import files as application_files
-from onethrone.plugins.bisect.search import miss_probability
-from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
 from onethrone.plugins.leases.systems import file as system_file
 
 MISS_MAX = 0.05
@@ -57,7 +62,7 @@ MISS_MAX = 0.05
 RUNS_MAX = 60
 WIDTH = 120
 
-_TABLES = ("hosts", "attach", "ensemble", "time", "nemesis", "workload", "deadlines", "limits")
+_TABLES = ("hosts", "ensemble", "time", "nemesis", "workload", "deadlines", "limits")
 _NOT_IN_PLAN = {
     "hosts": ("make", "simulated", "names", "ssh_config", "systems", "allowed", "allow_host_clock"),
     "time": ("limit_s",),
@@ -143,14 +148,6 @@ _WARN_OF_COPY = """\
         remedy = "To test your current code, pass its system file to --onethrone-system."
         warnings.warn(f"This test runs a saved copy of the code, in {HERE}. {remedy}", stacklevel=1)
 """
-_WARN_OF_APPLICATION_COPY = """\
-    remedy = "To test your current code, change `application` in this test's marker."
-    warnings.warn(f"This test runs a saved copy of the application, in {HERE}. {remedy}", stacklevel=1)
-"""
-_WARN_OF_MANIFEST_COPY = """\
-    remedy = "To test your current manifests, set `plan` in this test's marker to your own plan."
-    warnings.warn(f"This test installs saved copies of the manifests, in {HERE}. {remedy}", stacklevel=1)
-"""
 
 
 def runs_needed(failures: int, runs: int) -> int:
@@ -182,8 +179,11 @@ def write(plan: Plan, schedule: Schedule, case: ShrunkCase, explanation: str, ou
         if notation.is_file(plan.system)
         else None
     )
-    if original or plan.applications or _find_user_code(plan, None, _setting_values(plan), out).files:
-        _write(_without_original_applications(plan), schedule, case, explanation, out / PACKED_TEST, None)
+    packed = None
+    for extension in extensions_for(plan):
+        packed = extension.for_pack(packed or plan) or packed
+    if original or packed or _find_user_code(plan, None, _setting_values(plan), out).files:
+        _write(packed or plan, schedule, case, explanation, out / PACKED_TEST, None)
     return _write(plan, schedule, case, explanation, out / TEST, original)
 
 
@@ -198,7 +198,7 @@ def _write(
     name = Path(plan.system).stem if notation.is_file(plan.system) else plan.system
     warning = goals.warning_code(case.guarantee)
     subject = warning or case.guarantee
-    file = folder / f"test_{_identifier(name)}_{_identifier(subject)}.py"
+    file = folder / f"test_{identifier(name)}_{identifier(subject)}.py"
     release, settings = _release_and_settings(plan, original)
     code = _find_user_code(plan, original, settings, folder.resolve())
     if folder.name == PACKED_TEST:
@@ -206,7 +206,7 @@ def _write(
     if code.is_copy:
         system_file.copy(Path(plan.system), folder / Path(plan.system).name, _setting_values(plan))
     definitions, keywords = list(code.definitions()), list(_keywords(plan, code))
-    if original and "candidate" in original.options:
+    if original and "system" not in original.options:  # the system file was generated from these options
         keywords[:0] = [f"{keyword}={code.literal(value)}," for keyword, value in original.options.items()]
     else:
         keywords.insert(0, "system=SYSTEM,")
@@ -214,18 +214,11 @@ def _write(
         definitions.append(
             f"SYSTEM = {code.literal(','.join([str(notation.SystemSpec(plan.system, release)), *by_host]))}"
         )
-    if plan.applications:
-        keywords.append(f"application={_application_source(plan, code, folder)},")
-    preparation = code.preparation() + (_WARN_OF_APPLICATION_COPY if _has_saved_applications(plan) else "")
-    rest = _rest_of_plan(plan)
-    if plan.kubernetes.enabled:
-        table = kubernetes_copies.with_copies(plan.kubernetes, folder)
-        if table != plan.kubernetes:
-            preparation += _WARN_OF_MANIFEST_COPY
-        table = msgspec.structs.replace(table.without_cluster(), allow_writes=False)
-        rest["kubernetes"] = msgspec.to_builtins(table)
-    if rest:
-        trust.write(file.with_suffix(".toml"), tomli_w.dumps(rest))
+    draft = RegressionDraft(folder, code.literal, keywords, code.preparation(), _rest_of_plan(plan))
+    for extension in extensions_for(plan):
+        extension.add_to(draft, plan)
+    if draft.tables:
+        trust.write(file.with_suffix(".toml"), tomli_w.dumps(draft.tables))
         keywords.append(f"plan=HERE / {_literal(file.with_suffix('.toml').name)},")
     runs = runs_needed(case.failures, case.runs)
     other_release = f"\n    pytest {file.name} --onethrone-system {_docstring_text(Path(plan.system).name)}@VERSION"
@@ -249,9 +242,9 @@ def _write(
         unknown_max=max(2, runs // 2),
         schedule=textwrap.indent("\n".join(_schedule(schedule, plan)), "    "),
         keywords=textwrap.indent("\n".join(keywords), "    "),
-        name=_identifier(f"no_{warning}") if warning else f"{_identifier(subject)}_holds",
+        name=identifier(f"no_{warning}") if warning else f"{identifier(subject)}_holds",
         fixtures="onethrone_options" + (", monkeypatch" if code.files else ""),
-        preparation=preparation,
+        preparation=draft.preparation,
     )
     file.write_text(text, encoding="utf-8")
     return file
@@ -345,22 +338,22 @@ def _find_user_code(plan: Plan, original: Original | None, settings: dict[str, A
     modules = [sys.modules.get(name.partition(":")[0]) for name in systems if ":" in name]
     plug_ins = [Path(module.__file__) for module in modules if module and module.__file__ and _is_local(module)]
     needed = [Path(os.path.normpath(Path(original.folder, name))) for name in original.needed] if original else []
-    applications = () if _has_saved_applications(plan) else plan.applications or ()
-    needed += [path for application in applications for path in application_files.original_files(application)]
+    added = [extension.user_files(plan) for extension in extensions_for(plan)]
+    needed += [path for each in added for path in each.files]
     needed += [*plug_ins, *custom.files_of(plan)]
     needed += [Path(name) for name in systems if notation.is_file(name) and name != plan.system]
     needed += _paths_in_working_directory([plan.hosts.ssh_config, *settings.values()])
     if original:
         project = Path(original.folder)
-    elif applications and "folder" in applications[0].original:
-        project = Path(applications[0].original["folder"])
+    elif projects := [each.project for each in added if each.project is not None]:
+        project = Path(projects[0])
     elif needed and not plug_ins:
         project = needed[0].parent
     else:
         project = Path.cwd()
     relative = {str(path): os.path.relpath(path, project) for path in needed}
     paths = {path: ("PROJECT", name) for path, name in relative.items()}
-    for folder in filter(None, (application.original.get("folder") for application in applications)):
+    for folder in (folder for each in added for folder in each.folders):
         paths[folder] = ("PROJECT", os.path.relpath(folder, project))
     if needed and project != project.parent:
         paths[str(project)] = ("PROJECT", ".")
@@ -389,37 +382,6 @@ def _paths_in_working_directory(values: list[Any]) -> list[Path]:
         else:
             items.append(value)
     return [Path(item) for item in items if str(item).startswith(f"{Path.cwd()}/") and os.path.exists(item)]
-
-
-# ---- the applications ------------------------------------------------------------------------------------------------
-
-
-def _has_saved_applications(plan: Plan) -> bool:
-    """Returns True if some application lacks the user's `original` entry, so a generated test must use saved copies."""
-    return not all(application.original for application in plan.applications or ())
-
-
-def _without_original_applications(plan: Plan) -> Plan:
-    """Returns the plan with each application's `original` cleared, so that a generated test uses the saved copies."""
-    applications = [msgspec.structs.replace(application, original={}) for application in plan.applications or ()]
-    return plan.replace(applications=tuple(applications) or None)
-
-
-def _application_source(plan: Plan, code: _UserCode, folder: Path) -> str:
-    """Returns Python source for the `application` argument of a generated test's pytest marker.
-
-    It lists the user's own entries if all are known. Otherwise it lists application files, which are written into
-    `folder` together with copies of their scripts.
-    """
-    if not _has_saved_applications(plan):
-        entries = [application.original for application in plan.applications or ()]
-        return code.literal([entry["file"] if entry.keys() == {"file"} else entry for entry in entries])
-    sources = []
-    for application in application_files.with_copies(_without_original_applications(plan).applications, folder) or ():
-        name = left_out.TEST_APPLICATIONS.replace("*", _identifier(application.title))
-        (folder / name).write_text(tomli_w.dumps(application.given_keys()), encoding="utf-8")
-        sources.append(f'f"{{HERE}}/{name}"')
-    return f"[{', '.join(sources)}]"
 
 
 # ---- the plan --------------------------------------------------------------------------------------------------------
@@ -453,9 +415,8 @@ def _keywords(plan: Plan, code: _UserCode) -> Iterator[str]:
     """Yields source lines for the pytest marker's arguments: hosts, seed, SSH config, checks and workload."""
     spec = host_spec(plan.hosts)
     consent = "" if spec.provisioned else "  # requires --onethrone-yes-i-own-these-hosts"
-    if plan.kubernetes.enabled:
-        yield "# requires --onethrone-allow-context NAME"
-    else:
+    yield from (f"# requires {each.consent_option} NAME" for each in extensions_for(plan) if each.consent_option)
+    if not platform_traits(plan).provides_hosts:
         yield f"hosts={_literal(spec.text if spec.provisioned else ','.join(spec.names))},{consent}"
     yield f"seed={plan.seed},"
     paths = {"ssh_config": plan.hosts.ssh_config, "guarantees": plan.guarantees, "workload": plan.workload.client}
@@ -472,10 +433,28 @@ def _rest_of_plan(plan: Plan) -> dict[str, Any]:
         for key, value in document[table].items():
             if value != defaults[table].get(key) and key not in _NOT_IN_PLAN.get(table, ()):
                 rest.setdefault(table, {})[key] = value
+    rest |= _keys_of_plugins(plan, document)
     if rest:  # other keys name these hosts
         spec = host_spec(plan.hosts)
         rest["hosts"] = rest.get("hosts", {}) | ({"make": spec.text} if spec.provisioned else {"names": spec.names})
     return rest
+
+
+def _keys_of_plugins(plan: Plan, document: dict[str, Any]) -> dict[str, Any]:
+    """Returns the keys of the plug-ins that have no `RegressionTests`, without those that give consent."""
+    kept: dict[str, Any] = {"plugins": list(plan.plugins)} if plan.plugins else {}
+    for name in keys.values_in(plan.parts):
+        key = keys.declared()[name]
+        # The other keys are pins that one run noted for itself.
+        is_repeated = key.in_campaign or name == platform_traits(plan).table
+        if is_repeated and name in document and not regression_tests(keys.owners([name])):
+            kept[name] = document[name]
+            if isinstance(table := document[name], dict):
+                consent = key.trust.consent if key.trust else ()
+                defaults = msgspec.to_builtins(keys.value_in(NO_PARTS, name)) or {}
+                changed = {field: value for field, value in table.items() if value != defaults.get(field)}
+                kept[name] = {field: value for field, value in changed.items() if f"{name}.{field}" not in consent}
+    return kept
 
 
 def _schedule(schedule: Schedule, plan: Plan) -> Iterator[str]:
@@ -533,8 +512,3 @@ def _docstring_text(text: str) -> str:
     """Wraps text for the test's docstring, and replaces backslashes and double quotes so that it cannot escape."""
     lines = (textwrap.fill(_printable(line), WIDTH - 4, subsequent_indent=" " * 12) for line in text.splitlines())
     return "\n".join(lines).replace("\\", "/").replace('"', "'")
-
-
-def _identifier(text: str) -> str:
-    """Returns the text with underscores for characters that a Python name cannot have, at most 80 long."""
-    return re.sub(r"\W", "_", text, flags=re.ASCII)[:80]

@@ -19,9 +19,7 @@ Such a run takes minutes and does not fail every time, which leads to these rule
     severe guarantee does not.
 7.  The runs form a `Series`. Spare labs run further tries, and then the next candidates. A search that is resumed in
     the same folder repeats only the runs that were interrupted.
-8.  With a lease, a case must show the same violation code, and faults are only removed, never changed. Every bug of a
-    candidate ends in an overlap, so another fault type may well reveal a different bug: for example, refused
-    connections may trigger one bug and dropped packets another.
+8.  A plug-in may forbid changes that could turn one bug into another (`ShrinkLimits`).
 9.  A search for a warning (`harness.runs.series.goals`) treats that warning like a violated guarantee, and ignores
     others.
 
@@ -51,7 +49,7 @@ from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.hosts import host_spec, with_host_spec
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.reproduce.shrink import passes
 from onethrone.harness.reproduce.shrink.run import NotReproduced
@@ -62,10 +60,10 @@ from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import CONFIRMATIONS, ShrunkOnHosts
 from onethrone.harness.runs.scheduling.run_schedule import impossible_faults, over_limits
 from onethrone.harness.runs.series import goals
+from onethrone.harness.runs.series.extension import shrink_limits
 from onethrone.harness.runs.series.record import RunRecord
 from onethrone.harness.runs.series.runner import JOURNAL, Series, SeriesRequest, program_hash
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.harness.systems import registry
 from onethrone.harness.util.terminal.progress import Progress, working
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 
@@ -104,11 +102,11 @@ class HostSearch:
 
         See `shrink_on_hosts` for the arguments.
         """
-        self._lease = system_of(plan).profile().lease if registry.is_lease(plan.system) else None
-        schedule = schedule.for_lease(self._lease.duration_s) if self._lease else schedule
+        self._time_unit_s, self._keeps_cause = shrink_limits(plan)
+        schedule = schedule.for_lease(self._time_unit_s) if self._time_unit_s else schedule
         self._plan, self._original, self._guarantees, self._folder = plan, schedule, guarantees, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
-        self._codes = suspects.codes if self._lease else frozenset()
+        self._codes = suspects.codes if self._keeps_cause else frozenset()
         until_violation = [] if suspects.before is None else [self._reduced(suspects.before)]
         self._reruns = [*until_violation, schedule]
         self._guesses = [self._reduced(guess) for guess in suspects.guesses]
@@ -165,10 +163,10 @@ class HostSearch:
             return
         for guarantee in dict.fromkeys([aim, *self._violated()]):
             holds = [] if catalog.is_liveness(goals.guarantee_of(guarantee)) else [passes.no_waits_for_recovery]
-            others = [] if self._lease else [*holds, passes.fewer_servers]
+            others = [] if self._keeps_cause else [*holds, passes.fewer_servers]
             self._shrink(guarantee, [passes.fewer_faults, *others], quick, always_condensed=True)
         self._shrink(aim, [passes.fewer_faults], thorough)
-        if not self._lease:
+        if not self._keeps_cause:
             self._shrink(aim, [passes.simpler_faults, passes.plainer_params], quick)
 
     def _shrink(
@@ -182,7 +180,7 @@ class HostSearch:
         smallest = self._smallest(guarantee)
         assert smallest is not None
         queue: list[Case] = []
-        condenses = always_condensed or condensed(smallest, self._lease) == smallest
+        condenses = always_condensed or condensed(smallest, self._time_unit_s) == smallest
 
         def prefetch(cases: Sequence[Case]) -> None:
             queue[:] = cases
@@ -190,7 +188,7 @@ class HostSearch:
         def fails(case: Case) -> tuple[int, ...]:
             schedules = [queued.schedule for queued in queue[queue.index(case) :]]
             if condenses:
-                schedules = [condensed(schedule, self._lease) for schedule in schedules]
+                schedules = [condensed(schedule, self._time_unit_s) for schedule in schedules]
             # `Search` expects the failing seeds. Runs on hosts have none, so the dummy seed 0 reports a failure.
             return (0,) if self._fails(schedules, guarantee, tries) else ()
 
@@ -202,7 +200,9 @@ class HostSearch:
 
     def _reduced(self, ids: Collection[str]) -> Schedule:
         """Returns the original schedule with only the faults that have these ids, and without idle time."""
-        return condensed(self._original.only(fault for fault in self._original.faults if fault.id in ids), self._lease)
+        return condensed(
+            self._original.only(fault for fault in self._original.faults if fault.id in ids), self._time_unit_s
+        )
 
     # ---- runs --------------------------------------------------------------------------------------------------------
 
@@ -351,7 +351,7 @@ class HostSearch:
         return self._schedules[run.schedule]
 
     def _failing(self, guarantee: str) -> list[RunRecord]:
-        """Returns the runs that violated the guarantee (with a lease, only with the original code)."""
+        """Returns the runs that violated the guarantee (with the original code, if the cause is kept)."""
         return [run for run in self._runs if guarantee in violated_alike(run, self._codes)]
 
     def _results(self, schedule: Schedule, guarantee: str) -> list[bool]:
@@ -393,7 +393,7 @@ class HostSearch:
             results = self._results(schedule, guarantee)
             is_unconfirmed = confirmed_first and len(results) < CONFIRMATIONS
             passing = results.count(False) / max(len(results), CONFIRMATIONS)
-            has_idle_time = condensed(schedule, self._lease) != schedule
+            has_idle_time = condensed(schedule, self._time_unit_s) != schedule
             return len(schedule.faults), is_unconfirmed, passing, schedule.servers, has_idle_time, size(_case(schedule))
 
         failing = {run.schedule: self._schedule_of(run) for run in self._failing(guarantee)}.values()

@@ -8,12 +8,9 @@ A run on hosts can take minutes, so `harness.reproduce.shrink_on_hosts.runner` t
 4.  The last burst before each of the two violations, and then all faults before the first violation.
 5.  Each of these together with the membership changes before it, which determine the servers that its faults hit.
 
-On Kubernetes, each guess is first tried with the pod deletions before it, because a pod may have lost its data.
+Each guess is first tried with the earlier faults whose damage may last (`SeriesRules.lasting_fault_types`).
 
 A *burst* is a chain of overlapping faults. `condensed` then removes the idle time from a schedule.
-
-With a lease, time without a fault is not always idle. A candidate that has stopped renewing is still the only leader,
-and looks healthy, until its lease expires. So a condensed schedule keeps a little over two leases after each burst.
 """
 
 from __future__ import annotations
@@ -29,10 +26,10 @@ from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.reproduce.shrink.passes import replaced
 from onethrone.harness.runs.series import goals
+from onethrone.harness.runs.series.extension import series_rules
+from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 GAP_S = 1.0
 """The maximum idle time between the faults of a condensed schedule, and the minimum length of a recovery phase."""
@@ -79,7 +76,7 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: st
     guesses += [_with_their_bursts(schedule, before(violation)[-1:]) for violation in (first, worst)]
     guesses.append(frozenset(before(first)))
     guesses = [variant for guess in filter(None, guesses) for variant in _with_earlier_changes(schedule, guess)]
-    guesses = [variant for guess in guesses for variant in (with_earlier_deletions(schedule, guess), guess)]
+    guesses = [variant for guess in guesses for variant in (with_lasting_faults(schedule, guess), guess)]
     codes = {violation.guarantee: violation.code for violation in reversed(verdict.worst_first)}
     return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))), frozenset(codes.values()))
 
@@ -95,10 +92,12 @@ def _with_earlier_changes(schedule: Schedule, ids: frozenset[str]) -> list[froze
     return [ids, whole] if len(schedule.only(faults).faults) == len(faults) else [whole]
 
 
-def with_earlier_deletions(schedule: Schedule, ids: frozenset[str]) -> frozenset[str]:
-    """Returns the ids of these faults, and of all pod deletions before the last of them."""
+def with_lasting_faults(schedule: Schedule, ids: frozenset[str]) -> frozenset[str]:
+    """Returns the ids of these faults, and of all faults with lasting damage before the last of them."""
+    plugins = plugins_naming({fault.type for fault in schedule.faults})
+    lasting = {name for rules in series_rules(plugins) for name in rules.lasting_fault_types}
     last_s = max(fault.at_s for fault in schedule.faults if fault.id in ids)
-    return ids | {fault.id for fault in schedule.faults if fault.type == DELETE_POD and fault.at_s <= last_s}
+    return ids | {fault.id for fault in schedule.faults if fault.type in lasting and fault.at_s <= last_s}
 
 
 def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:
@@ -124,13 +123,13 @@ def bursts(schedule: Schedule) -> Iterator[list[FaultSpec]]:
         yield burst
 
 
-def condensed(schedule: Schedule, lease: LeaseTerms | None = None) -> Schedule:
+def condensed(schedule: Schedule, time_unit_s: float = 0.0) -> Schedule:
     """Returns the schedule without its idle time. Later bursts and the recovery phases wait for the cluster instead.
 
-    Returns the schedule unchanged if the condensed one would be invalid.
+    Returns the schedule unchanged if the condensed one would be invalid. See `ShrinkLimits` for `time_unit_s`.
     """
     faults: list[FaultSpec] = []
-    gap_s = GAP_S if lease is None else 2 * (lease.duration_s + GAP_S)
+    gap_s = 2 * (time_unit_s + GAP_S) if time_unit_s else GAP_S
     majority_s = gap_s if any(fault.for_s is None for fault in schedule.faults) else GAP_S
     warm_up_s = min(schedule.warm_up_s, gap_s)
     end_s, saved_s = warm_up_s, 0.0

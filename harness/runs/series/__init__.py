@@ -10,9 +10,10 @@ The commands `campaign`, `bisect`, `failover` and `shrink` are built on this pac
     deadlines    the deadline for each phase of a run
     record       `RunRecord`: what a series remembers about a run
     reproduction whether a single run reproduced the findings of the run that it repeats
+    extension    what plug-ins change about repeated runs
+    listing      how a plug-in's series appears in a list of results
+    odds         how likely a bug is to hide in a few runs
     journal      a file of JSON lines that survives a crash, and the lock on its folder
-
-The subpackages `bisect`, `failover` and `shrink_on_hosts` each use a series to answer one question.
 
 The caller decides what to run next. A campaign does not use `Series`, because it has several workers and also has jobs
 that are not runs. It polls each `RunProcess` itself, and writes its own kinds of journal entries. Both start, stop and

@@ -6,17 +6,14 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from onethrone.checker import catalog
 from onethrone.checker.analysis.failovers import NO_DEADLINE, NO_FAILOVER
 from onethrone.checker.conclusions import fail_on
 from onethrone.checker.model.results import NOT_TESTED, Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.runs.series import goals, pool
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
+from onethrone.harness.runs.series.extension import series_rules
 
 Outcome = Literal["violated", "held", "unknown"]
-TOO_GENTLE = ("no-long-fault", "lead-never-moved")
-"""The reasons for an inconclusive verdict that only say that the faults were too minor to test a lease."""
 
 RUN_PATH = r"\A\w[\w-]*/\w[\w.-]*/\w[\w.-]*\Z"
 """Matches a run's folder, relative to the series. A journal is untrusted, and must not point outside."""
@@ -103,9 +100,7 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
     """Returns whether the verdict shows that one guarantee was violated or held, or leaves that unknown.
 
-    Uncertainty about other guarantees is ignored. So is the warning that the faults were too minor to test a lease, as
-    long as all of them took effect: the question is whether this schedule violates the guarantee, and a correct
-    candidate may well keep its lease throughout.
+    Uncertainty about other guarantees is ignored. So are a plug-in's `SeriesRules.mild_reasons`.
     """
     if goals.worst_finding(verdict, guarantee):
         return "violated"
@@ -123,15 +118,15 @@ def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
 def _is_certain(verdict: Verdict, result: Result) -> bool:
     """Returns True if neither this guarantee's result nor the run as a whole is inconclusive.
 
-    It is ignored that the run tested no failover or deadline. For a lease guarantee, it is also ignored that the faults
-    were too mild, provided that all faults were verified.
+    It is ignored that the run tested no failover or deadline. A plug-in may also excuse faults that were too mild,
+    provided that all of them were verified.
     """
     general = {reason.code for reason in verdict.inconclusive if reason.guarantee is None}
     general -= {NO_FAILOVER, NO_DEADLINE, fail_on.UNTESTED}
-    of_lease = catalog.election_of([result.name]) == THROUGH_LEASE
-    if of_lease and verdict.counts["faults"] == verdict.counts["faults_verified"]:
+    mild = {code for rules in series_rules(verdict.plugins) for code in rules.mild_reasons(result.name)}
+    if mild and verdict.counts["faults"] == verdict.counts["faults_verified"]:
         reasons = general | {reason.code for reason in result.inconclusive}
-        return not reasons - {*TOO_GENTLE, NOT_TESTED}
+        return not reasons - {*mild, NOT_TESTED}
     return result.valid != "unknown" and not general
 
 

@@ -25,7 +25,6 @@ from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, Incompl
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.plugins.failover_times.rounds import read_rounds
 from onethrone.plugins.system_files import explain
 from onethrone.plugins.system_files.file_kinds import kind_of
 from onethrone.plugins.system_files.system_check import smoke_run
@@ -136,7 +135,7 @@ def check_on_hosts(plan: Plan, results: Path, progress: Progress) -> tuple[Syste
     elif outcome.failure:
         findings.append(Finding("Start", "problem", "ended-early", "the run", outcome.headline))
     else:
-        rounds = [round_ for of_fault in read_rounds(folder).by_fault.values() for round_ in of_fault]
+        rounds = smoke_run.measured_rounds(folder)
         if system.profile().clients:
             findings += smoke_run.check_clients(ops, smoke_run.last_members(ops))
         findings += smoke_run.check_commands(ops, system)

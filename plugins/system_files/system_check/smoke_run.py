@@ -12,6 +12,7 @@ import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 
@@ -21,6 +22,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.model.results import Result
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
+from onethrone.extension import offers_to
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
@@ -32,7 +34,6 @@ from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import BACKENDS, CONVERGED, FaultSpec
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.failover_times.rounds import Round
 from onethrone.plugins.system_files.file_kinds import kind_of
 from onethrone.plugins.system_files.system_check.findings import Finding, Level
 
@@ -363,8 +364,31 @@ def _check_stored(ops: Sequence[Op], epoch_word: str) -> Finding:
 # ---- times -----------------------------------------------------------------------------------------------------------
 
 
+class MeasuredRound(Protocol):
+    """One fault, and the failover that it caused."""
+
+    @property
+    def fault(self) -> str:
+        """The fault's id in the schedule."""
+
+    @property
+    def outcome(self) -> str:
+        """How the round ended, such as "led", "no leader", "not verified" or "starved"."""
+
+    @property
+    def without_leader_ms(self) -> float | None:
+        """The longest time without a leader, if it could be measured."""
+
+
+def measured_rounds(folder: Path) -> list[MeasuredRound]:
+    """Times a run's failovers with the function that is offered as "failovers". Without one, none is timed."""
+    load = offers_to("system_files").get("failovers")
+    measure = load() if load else None
+    return list(measure(folder)) if callable(measure) else []
+
+
 def check_times(
-    ops: Sequence[Op], rounds: Sequence[Round], verdict: Verdict, profile: Profile, start_timeout_s: float = 0.0
+    ops: Sequence[Op], rounds: Sequence[MeasuredRound], verdict: Verdict, profile: Profile, start_timeout_s: float = 0.0
 ) -> Iterator[Finding]:
     """Yields findings that compare the measured times with the system's declared timeouts and deadlines.
 
@@ -395,7 +419,7 @@ def _measured_s(result: Result) -> float | None:
     return result.stats.get(deadline.longest_stat) if deadline and "deadline_s" in result.stats else None
 
 
-def _check_failover(round_: Round, detect_s: float) -> Finding:
+def _check_failover(round_: MeasuredRound, detect_s: float) -> Finding:
     """Returns a finding that compares the failover time after one fault with the system's `detect_s`."""
     subject = "failover after a kill" if round_.fault == KILL else "failover after a partition"
     if (round_.fault, round_.outcome) == (KILL, "no leader"):

@@ -27,7 +27,7 @@ from onethrone.harness.campaign.analysis.verdict import decide
 from onethrone.harness.campaign.control.recovery import recover
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs import coverage
-from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
+from onethrone.harness.campaign.jobs.downtime import DowntimeTotals
 from onethrone.harness.campaign.jobs.launcher import JobLauncher
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
@@ -366,7 +366,7 @@ def outcomes(draw: st.DrawFn) -> JobOutcome:
         outcome.verdict = "inconclusive"
     if lost := draw(st.integers(0, 3)):
         outcome.warnings = {"lost-write": WarningCount(1, f"Lost {lost}.", "", (lost,), lost, 10)}
-    outcome.applications = {"api": ApplicationTotals(1, 0, downtime_s, 1, lost)}
+    outcome.downtimes = {"api": DowntimeTotals(1, 0, downtime_s, 1, lost)}
     return outcome
 
 
@@ -379,7 +379,7 @@ def figures(runs: list[tuple[Job, JobOutcome]]) -> tuple[object, list[float]]:
     totals.feed({"at": 1, "what": "over", "why": TIME_UP})
     verdict = decide(PLAN_OF_ONE, totals)
     (counts,) = (system.counts for system in verdict.systems)
-    api = counts.applications.get("api", ApplicationTotals())
+    api = counts.downtimes.get("api", DowntimeTotals())
     found = [counts.longest.leaderless_s or 0, counts.longest.without_write_s or 0, api.downtime_s, api.lost]
     for warning in verdict.warnings:
         found += [warning.rate.failed / warning.rate.runs, warning.counted.lost, *warning.counted.extent]

@@ -5,15 +5,12 @@ from __future__ import annotations
 import multiprocessing
 import os
 import signal
-import subprocess
 from collections import Counter
 
 import pytest
 
 from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.model.results import Valid
-from onethrone.harness import UsageError
-from onethrone.harness.cli import options
 from onethrone.harness.simulator import sweep
 from onethrone.harness.simulator.sweep import (
     BATCH,
@@ -25,8 +22,6 @@ from onethrone.harness.simulator.sweep import (
     SweepTally,
     wilson,
 )
-from tests.support.addresses import network
-from tests.support.dask_cluster import Cluster
 from tests.support.simulations import killed_leader
 
 SPEC = SweepSpec(3, killed_leader())
@@ -120,43 +115,6 @@ def test_a_campaign_on_one_worker_ends_however_many_batches_it_has(
 
 
 # ---- a cluster -------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.slow
-def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_without_workers_is_reported_gone(
-    cluster: Cluster, counted: Counter[int], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(sweep, "SILENCE_S", 1.0)
-
-    def kill(worker: subprocess.Popen[bytes], tally: SweepTally) -> None:
-        if tally.runs and worker.poll() is None:
-            worker.kill()
-            worker.wait(30)
-
-    first, second = cluster.workers
-    tally = Sweep(SPEC, range(30), jobs=2, scheduler=cluster.address, watch=lambda counts: kill(first, counts)).run()
-    assert first.poll() == -signal.SIGKILL
-    assert counted == Counter(range(30))
-    assert tally.valid is True
-    assert tally.canary_found > 0
-
-    counted.clear()
-    tally = Sweep(SPEC, range(9999), jobs=1, scheduler=cluster.address, watch=lambda counts: kill(second, counts)).run()
-    assert tally.valid == "unknown"
-    assert "the Dask cluster is unavailable: it has no workers" in tally.problems
-    assert 0 < tally.runs == len(counted) < 9999
-    assert set(counted.values()) == {1}
-
-
-@pytest.mark.slow
-def test_a_scheduler_that_is_not_there_is_reported(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(sweep, "CONNECT_S", 1)
-    monkeypatch.setattr(options, "NOTICE_AFTER_S", 0)
-    with pytest.raises(UsageError, match="--scheduler"):
-        options.dask_workers(f"tcp://{network()}.1:9", quiet=False)
-    assert "waiting up to 1 s for the scheduler" in capsys.readouterr().err
 
 
 # ---- verdicts --------------------------------------------------------------------------------------------------------

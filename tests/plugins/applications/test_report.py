@@ -10,12 +10,12 @@ from playwright.sync_api import expect
 
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.campaign.jobs.application_totals import ApplicationTotals
 from onethrone.harness.report.build import build
 from onethrone.harness.report.conclusion import conclusion
 from onethrone.harness.report.outputs.junit import run_junit
 from onethrone.harness.report.outputs.markdown import run_markdown
 from onethrone.harness.results import log_index
+from onethrone.plugins.applications.campaign_counting import totals_of
 from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
 from onethrone.plugins.applications.checker.downtime_text import describe_downtime
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
@@ -80,7 +80,7 @@ def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_pa
     assert [figure.value for figure in view["figures"][:3]] == ["10.0 s", "0 of 250", "0"]
     assert view["opening"].why.startswith("api was down for 10.0 s")
     assert READ_ONLY in view["opening"].why
-    totals = ApplicationTotals.of(summaries_of(verdict)[0])
+    totals = totals_of(summaries_of(verdict)[0])
     assert (totals + totals).describe("api") == (
         "api was down for 10.0 s in the worst failover; 0 acknowledged writes lost, 0 duplicated in 2 runs"
     )

@@ -16,10 +16,11 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import create
 from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.series.odds import miss_probability
 from onethrone.harness.runs.series.record import Outcome, outcome_of
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.bisect.bisection import BisectedRelease, Bisection, ReleaseRun
-from onethrone.plugins.bisect.search import Change, State, changes, miss_probability, next_to_try
+from onethrone.plugins.bisect.search import Change, State, changes, next_to_try
 from onethrone.plugins.pypi import pypi
 from tests.support.generated_schedules import generate
 from tests.support.paths import HISTORIES

@@ -17,6 +17,7 @@ import pytest
 from onethrone.harness.campaign.journal import SPEC, JobSpec
 from onethrone.harness.campaign.planning.plan import any_run, load
 from onethrone.harness.runs.series import child
+from onethrone.plugins.dask import relay
 from onethrone.plugins.dask.machines import Machine, Machines
 from onethrone.plugins.dask.messages import Kit, RemoteReply
 from onethrone.plugins.dask.relay import framed
@@ -115,7 +116,17 @@ def assert_counted_once(campaign: Path, *lost: str) -> None:
 @pytest.mark.slow
 def test_a_runner_that_hears_nothing_for_its_lease_ends_and_removes_its_folder(tmp_path: Path) -> None:
     kit = Kit(b"/srv/nightly", b"/srv", b"/home/me", QUICK, {}, [])
-    command = [sys.executable, "-P", "-m", child.CHILD_MODULE, str(os.getpid()), "runner", "0.2"]
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        child.CHILD_MODULE,
+        str(os.getpid()),
+        "module",
+        relay.RUNNER,
+        "runner",
+        "0.2",
+    ]
     environment = os.environ | {"TMPDIR": str(tmp_path), "PYTHONPATH": HOSTLESS}
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as runner:
         assert runner.stdin is not None
@@ -153,14 +164,14 @@ def test_a_run_that_the_controller_kills_is_checked_on_its_worker(cluster: Clust
     (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(make_job(1))))
     run = any_run(plan, plan.targets[0])
     assert run is not None
-    with contextlib.closing(Machines(cluster.address, folder.parent.parent, plan, lambda *_: None)) as machines:
+    with contextlib.closing(Machines(cluster.address, folder.parent.parent, plan)) as machines:
 
         def ready_machine() -> Machine | None:
-            machines.poll()
+            machines.poll(lambda *_: None)
             return next((machine for machine in machines if machine.has_room), None)
 
         def has_ended() -> bool:
-            machines.poll()
+            machines.poll(lambda *_: None)
             return job.finished is not None
 
         job = until(ready_machine, "a worker is ready").run(folder, run, 35.0, time.monotonic() + 60)

@@ -36,6 +36,7 @@ from onethrone.plugins.failover_times import measurement, metrics, report
 from onethrone.plugins.failover_times.command import _new_plan, _with_defaults
 from onethrone.plugins.failover_times.rounds import Round, read_rounds
 from onethrone.plugins.failover_times.schedules import run_of
+from onethrone.plugins.leases.campaign_counting import LeaseCounting
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.journeys.command import onethrone
@@ -171,7 +172,7 @@ def test_a_condensed_schedule_keeps_two_leases_after_each_fault(for_s: float | N
         full_recovery_at_s=100.0,
         faults=(first, last),
     )
-    short = condensed(schedule, LEASE)
+    short = condensed(schedule, LEASE.duration_s)
     assert 8 <= short.faults[1].at_s - short.end_s(short.faults[0]) < 12
     assert 8 <= short.duration_s - short.end_s(short.faults[1]) < 12
     assert for_s or short.full_recovery_at_s - short.faults[1].at_s >= 8, "a permanent fault must outlast the lease"
@@ -276,7 +277,7 @@ def test_a_report_offers_the_fixed_release_of_the_library_and_a_bisection(tmp_pa
 
 def test_a_campaign_counts_failovers_by_the_fault_that_caused_them() -> None:
     run = taken_over(7).isolates("n4", 8, 8.5, "refuse")
-    covered = coverage.of_lease(Timeline.of(run.ops))
+    covered = coverage._of_outside_contenders(Timeline.of(run.ops), LeaseCounting.election)
     assert {after: times.max_ms for after, times in covered.elections.items()} == {"partition": 5000}
     assert covered.epochs == 2
 

@@ -183,7 +183,7 @@ def test_a_confirmation_without_enough_time_repeats_the_last_faults_before_the_v
 ) -> None:
     faults = [{"id": f"f{n}", "type": "pause", "targets": "leader", "at_s": 100 * n, "for_s": 50} for n in range(1, 5)]
     schedule = confirmation.shortened(
-        written_schedule.complete({"faults": faults}, servers=3, seed=1), last_fault, available_s, None
+        written_schedule.complete({"faults": faults}, servers=3, seed=1), last_fault, available_s, 0.0
     )
     assert [fault.id for fault in schedule.faults] == kept.split()
 
@@ -192,7 +192,7 @@ def test_a_shortened_rerun_leaves_time_for_the_recorded_waits_and_for_the_outage
     faults = [{"id": f"f{n}", "type": "pause", "targets": "leader", "at_s": 10 * n, "for_s": 2} for n in range(1, 5)]
     whole = written_schedule.complete({"faults": faults}, servers=3, seed=1)
     whole = replace(whole, waited_s={"f2.start": 40.0, "f3.start": 5.0, "f4.start": 60.0})
-    schedule = confirmation.shortened(whole, "f3", 90, None)
+    schedule = confirmation.shortened(whole, "f3", 90, 0.0)
     assert [fault.id for fault in schedule.faults] == ["f2", "f3"]
     assert schedule.expected_s == schedule.duration_s + 65
 

@@ -26,7 +26,7 @@ from onethrone.harness.reproduce.shrink_on_hosts.suspects import (
     Suspects,
     condensed,
     find_suspects,
-    with_earlier_deletions,
+    with_lasting_faults,
 )
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import shrink_file
@@ -310,7 +310,7 @@ def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
 def test_only_earlier_pod_deletions_are_added_to_a_guess() -> None:
     types = ("delete-pod", "kill", "pause", "delete-pod")
     faults = [{"type": name, "targets": "leader", "at_s": 5 * at, "for_s": 1} for at, name in enumerate(types, 1)]
-    assert with_earlier_deletions(written_schedule.complete(faults, 3, 0), frozenset({"f3"})) == {"f1", "f3"}
+    assert with_lasting_faults(written_schedule.complete(faults, 3, 0), frozenset({"f3"})) == {"f1", "f3"}
 
 
 def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
