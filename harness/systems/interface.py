@@ -624,21 +624,6 @@ class Inspection:
     find_errors: Callable[[Mapping[str, Path]], Iterable[tuple[str, ReportedError]]]
 
 
-@dataclass(frozen=True)
-class Heartbeat:
-    """How the controller sees that a candidate is still working as leader. Its log records only some `ACT` lines.
-
-    Attributes:
-        path: A file that grows by one line several times a second while the candidate works as leader. It is relative
-            to `Node.directory`.
-        flush_path: A file that the controller creates to make the host log the latest `ACT` line. The host then deletes
-            the file.
-    """
-
-    path: str
-    flush_path: str
-
-
 EventLines = Sequence[Sequence[str]]
 """How an event appears in a log: a sequence of lines, each given as the substrings that it must contain.
 
@@ -726,8 +711,6 @@ class ServerSpec:
         inspection: How to check its files for corruption after the run.
         unwrap: For a log that wraps the server's own messages, for example in JSON: returns the message in a line, or
             "" if there is none. The harness quotes these messages if nothing in a log could be parsed.
-        heartbeat: For a lease candidate, how it shows that it is still working as leader.
-        poller: For an attached server whose log does not show its state, a program that polls it on the same host.
         check_log: A command that prints one line to explain why the server's log is incomplete (a missing file, for
             example), or prints nothing. It runs after a failed start, and at the end of a run.
         shell_commands: For a server from a system file, its commands by key. `--dry-run` shows them.
@@ -739,8 +722,6 @@ class ServerSpec:
         startup: What the server waits for before it starts, and its restart policy.
         version_checks: The `OldestRelease` entries whose `command` must run on the host, because the installed version
             is not known in advance. If it is too old, the run is refused before any server starts.
-        is_application: Whether this service is the user's application. It starts after the first leader was elected,
-            and no server depends on it. Only the harness sets this.
         parts: What plug-ins need to know about this server. The harness does not look inside.
     """
 
@@ -769,15 +750,12 @@ class ServerSpec:
     state_files: StateFiles | None = None
     inspection: Inspection | None = None
     unwrap: Callable[[str], str] = str
-    heartbeat: Heartbeat | None = None
-    poller: ServerSpec | None = None
     shell_commands: Mapping[str, str] = field(default_factory=dict)
     check_log: Sequence[str] = ()
     sandbox: Sandbox | None = None
     aliases: Sequence[str] = ()
     startup: Startup = field(default_factory=Startup)
     version_checks: Sequence[OldestRelease] = ()
-    is_application: bool = False
     parts: Parts = NO_PARTS
 
     @property

@@ -16,6 +16,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import ServerSpec
+from onethrone.plugins.attach.spec_part import poller_of
 from onethrone.plugins.attach.system import WHERE, AttachedSystem
 
 LOG_STREAMER, POLLER = "log", "asker"
@@ -72,9 +73,9 @@ class AttachedDeployment(Deployment):
         for host in hosts:
             spec = self.installation.specs[host]
             streamers[host] = {"do": "start", "server": _helper_definition(LOG_STREAMER, spec, {})}
-            if spec.poller:
+            if poller := poller_of(spec):
                 environment = self.installation.release_on[host].environment(host)
-                pollers[host] = {"do": "start", "server": _helper_definition(POLLER, spec.poller, environment)}
+                pollers[host] = {"do": "start", "server": _helper_definition(POLLER, poller, environment)}
             servers[host] = {"do": "attach", "server": self._attached.injector_spec(host)}
         for requests in (streamers, pollers, servers):
             self._injectors.expect_all(requests, deadline_s)

@@ -43,6 +43,7 @@ from onethrone.harness.systems.script import Script
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.plugins.attach.spec_part import poller_of
 
 WHERE = "[attach]"
 """The `where` of errors about servers that are already running."""
@@ -246,12 +247,13 @@ class AttachedSystem:
         """Returns a spec that follows the server's log instead of starting a server."""
         server, node = self._system.server(host), self._ensemble.nodes[host]
         name = self._configured.addresses.get(host, "")
+        poller = poller_of(server)
         return ServerSpec(
             identity=server.identity,
             command=Command(tuple(self._running[host].log), node.directory, f"{node.directory}/{LOG}"),
             parser=server.parser,
-            files=server.poller.files if server.poller else {},
-            programs=server.poller.needed_programs if server.poller else (),
+            files=poller.files if poller else {},
+            programs=poller.needed_programs if poller else (),
             wrappers=[_log_limit()],
             logs=(LOG,),
             hostname="" if _is_address(name) else name,
@@ -261,7 +263,7 @@ class AttachedSystem:
             events=server.events,
             status=server.status,
             unwrap=server.unwrap,
-            poller=server.poller,
+            parts=server.parts,
         )
 
     def other_settings(self) -> Iterator[NumericSetting]:

@@ -17,6 +17,7 @@ from onethrone.harness.systems.interface import Profile
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.runs.first_work import NoWorkReported
+from onethrone.plugins.leases.systems.parts import candidates_of, terms_of
 from onethrone.plugins.system_files.system_check import smoke_run
 from onethrone.plugins.system_files.system_check.findings import Finding
 
@@ -26,15 +27,16 @@ SPARSE_SHARE = 0.25
 
 def check_candidates(ops: Sequence[Op], outcome: RunOutcome, profile: Profile) -> Iterator[Finding]:
     """Yields all findings of the run: on each candidate, on the failover, and on the guarantees."""
-    assert profile.lease
+    lease = terms_of(profile)
+    assert lease
     if outcome.failure:
         yield _failure(outcome, "ended-early" if smoke_run.began(ops) else "no-start")
         return
-    for host in profile.candidates:
-        yield from _check_candidate(host, [op for op in ops if op.process == host], profile.lease)
-    yield _check_lease_failover(ops, profile.lease)
-    if profile.lease.assumed:
-        message = f"no duration was given, so faults and deadlines assume {profile.lease.duration_s:g} s"
+    for host in candidates_of(profile):
+        yield from _check_candidate(host, [op for op in ops if op.process == host], lease)
+    yield _check_lease_failover(ops, lease)
+    if lease.assumed:
+        message = f"no duration was given, so faults and deadlines assume {lease.duration_s:g} s"
         remedy = "Set the real lease duration with --lease-time, or with duration_s under [lease]."
         yield Finding("Times", "note", "lease-assumed", "the lease", message, remedy)
     yield from _check_guarantees(outcome.verdict)

@@ -389,7 +389,11 @@ class TomlSystem:
         """
         server = self._server(host)
         is_polled = self._attached and (self.polls or self._file.ready or self._poller_has_clients)
-        return replace(server, poller=self._poller._server(host)) if is_polled else server
+        if not is_polled:
+            return server
+        from onethrone.plugins.attach.spec_part import with_poller  # only attached servers need that plug-in
+
+        return with_poller(server, self._poller._server(host))
 
     def _server(self, host: str) -> ServerSpec:
         """Returns the `ServerSpec` that runs the file's commands on a host, without a separate poller."""

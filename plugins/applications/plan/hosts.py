@@ -50,7 +50,7 @@ def _client_service(ensemble: Ensemble) -> ServerSpec:
     """Returns the service for `CLIENT_HOST`, which is idle, because its SSH server forwards the requests."""
     directory = next((node.directory for node in ensemble.nodes.values()), "")
     spec = service(("sleep", "infinity"), directory, Startup(name=CLIENT_HOST))
-    return as_application(replace(spec, programs=(), is_application=True))
+    return as_application(replace(spec, programs=()))
 
 
 def _service(application: ApplicationPlan, variables: Callable[[], dict[str, str]], ensemble: Ensemble) -> ServerSpec:
@@ -68,7 +68,6 @@ def _service(application: ApplicationPlan, variables: Callable[[], dict[str, str
             programs=[*_uploads(application).values(), *map(_package, application.pypi)],
             user=USER,
             shell_commands={"start": application.command},
-            is_application=True,
         )
     )
 
@@ -107,7 +106,7 @@ def _configuration(application: ApplicationPlan, variables: Callable[[], dict[st
 def cluster_variables(system: System, ensemble: Ensemble, pods: Mapping[str, str] | None = None) -> dict[str, str]:
     """Returns the environment variables that tell an application where the cluster is. Some may be empty."""
     profile = system.profile()
-    members = [host for host in ensemble.initial_nodes if host not in profile.candidates]
+    members = [host for host in ensemble.initial_nodes if host not in profile.host_roles]
     servers = _endpoints({host: system.server(host).client_port or profile.default_port for host in members}, pods)
     coordinators = _endpoints(_coordinator_ports(profile), pods)
     route = profile.clients.routed if profile.clients else None

@@ -11,6 +11,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.systems.interface import Ensemble, Profile, ServerSpec, Startup, System
 from onethrone.harness.systems.services import WithMoreServices, service
+from onethrone.plugins.attach.spec_part import poller_of, with_poller
 from onethrone.plugins.attach.system import WHERE
 
 CLUSTER_DNS_TTL_S = 30.0
@@ -64,7 +65,7 @@ class InPods(WithMoreServices):
     def server(self, host: str) -> ServerSpec:
         """Returns the wrapped system's spec, which waits for no service, and whose poller knows that it is in a pod."""
         server = self.system.server(host)
-        if poller := server.poller:
+        if poller := poller_of(server):
             env = poller.command.env | {"ONETHRONE_POD": self._ensemble.nodes[host].address}
-            poller = replace(poller, command=replace(poller.command, env=env))
-        return replace(server, startup=Startup(), poller=poller)
+            server = with_poller(server, replace(poller, command=replace(poller.command, env=env)))
+        return replace(server, startup=Startup())

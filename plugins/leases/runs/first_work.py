@@ -22,6 +22,7 @@ from onethrone.harness.runs.servers.boot_timeout import more_time_advice
 from onethrone.harness.systems.interface import Profile
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
+from onethrone.plugins.leases.systems.parts import candidates_of, terms_of, traits_of
 
 EXITS_MAX = 3
 """The wait ends when every candidate has exited this many times."""
@@ -77,8 +78,8 @@ def await_first_work(deployment: Deployment, monitor: LeaseMonitor, profile: Pro
 
     `logs` is the run's folder, which errors point to.
     """
-    hosts, started, timeout = list(profile.candidates), time.monotonic(), deployment.order.timeout
-    timeout_s = timeout.step_s if timeout.is_from_user else profile.candidate_traits.first_work_s
+    hosts, started, timeout = list(candidates_of(profile)), time.monotonic(), deployment.order.timeout
+    timeout_s = timeout.step_s if timeout.is_from_user else traits_of(profile).first_work_s
 
     def keep_exiting() -> bool:
         unrunnable = all(monitor.processes.exit_code(host) in programs.UNRUNNABLE_CODES for host in hosts)
@@ -91,7 +92,7 @@ def await_first_work(deployment: Deployment, monitor: LeaseMonitor, profile: Pro
         output = {host: deployment.files.output(host) for host in hosts}
         is_late = time.monotonic() - started >= timeout_s
         # If several candidates print such lines, they may just say something like "waiting to ACT".
-        is_hopeless = profile.candidate_traits.prints_act_lines and len(_near_misses(output)) == 1
+        is_hopeless = traits_of(profile).prints_act_lines and len(_near_misses(output)) == 1
         if (is_late or is_hopeless) and not monitor.working():
             raise _silence_error(output, deployment.files.log_problems(), profile, timeout_s, logs)
     if not (monitor.working() or is_refused(monitor)):
@@ -140,7 +141,7 @@ def _silence_error(
     output: Mapping[str, Sequence[str]], log_problems: Mapping[str, str], profile: Profile, timeout_s: float, logs: str
 ) -> NoWorkReported:
     """Returns the error for candidates that keep running but report no work, with advice for the likely cause."""
-    if profile.candidate_traits.prints_act_lines and (host := next(iter(_near_misses(output)), "")):
+    if traits_of(profile).prints_act_lines and (host := next(iter(_near_misses(output)), "")):
         remedy = (
             f"{_CONTRACT}\n  The line must contain nothing else. To use a different line, set `act` under [patterns] "
             "in a system file."
@@ -155,12 +156,12 @@ def _silence_error(
         )
     host = max(output, key=lambda name: len(output[name]))
     problem = f"no candidate reported working as leader within {timeout_s:g} s"
-    if profile.lease and profile.lease.probed:
+    if (lease := terms_of(profile)) and lease.probed:
         remedy = "The probe must exit with code 0 on the host that is working as leader."
     elif unread := {name: why for name, why in log_problems.items() if name in output}:
         problem += "".join(f"; on {line}" for line in by_hosts(unread).splitlines())
         return _error(problem, host if output[host] else "", output[host], LOG_FILES_REMEDY, logs)
-    elif profile.candidate_traits.prints_act_lines:
+    elif traits_of(profile).prints_act_lines:
         remedy = (
             f"{_CONTRACT}\n  It must flush each line. The lock service's address is in the environment variable "
             "ONETHRONE_STORE."

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import CandidateTraits, Heartbeat, Profile, ServerSpec
+from onethrone.harness.systems.interface import CandidateTraits, Profile, ServerSpec
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 
@@ -23,6 +23,21 @@ class LeaseProfile:
     terms: LeaseTerms
     candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
     traits: CandidateTraits = field(default_factory=CandidateTraits)
+
+
+@dataclass(frozen=True)
+class Heartbeat:
+    """How the controller sees that a candidate is still working as leader. Its log records only some `ACT` lines.
+
+    Attributes:
+        path: A file that grows by one line several times a second while the candidate works as leader. It is relative
+            to `Node.directory`.
+        flush_path: A file that the controller creates to make the host log the latest `ACT` line. The host then deletes
+            the file.
+    """
+
+    path: str
+    flush_path: str
 
 
 def is_lease(name: str) -> bool:
@@ -61,4 +76,4 @@ def lease_time_s(profile: Profile) -> float:
 
 def heartbeat_of(spec: ServerSpec) -> Heartbeat | None:
     """Returns how a candidate shows that it is still working as leader, or None for any other process."""
-    return spec.heartbeat
+    return spec.parts.get(Heartbeat)
