@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust
+from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.extension import Offer
 from onethrone.plugin import Campaigning, Plugin
 
@@ -106,5 +106,8 @@ PLUGIN = Plugin(
         Offer("onethrone.systems", "Application", _routed_client),
         Offer("dask", "applications", _worker_inputs),
     ),
+    plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
+    history=(_history,),
+    checks=(_checks,),
     activities=(_activity,),
 )
