@@ -5,7 +5,7 @@
 Start reading at `verdict.check`. docs/history.md specifies the file format, and docs/checking.md explains the model.
 
     history/             reads and writes the history file
-    model/               the types of ops and of results
+    model/               the types of ops and of results, and what a plug-in can add to a history (`extensions`)
     parsing, loading     validate the ops, and fill the table
     facts/               the table: what was certainly true, what was possibly true, and what is unknown
     analysis/            measurements that guarantees share, such as outages and failovers

@@ -242,7 +242,11 @@ def _check_ensemble(run: RunOp) -> None:
         raise InvalidValue('replication: a run with a primary cannot have "groups"; test one group at a time')
     for part in run.run_parts:
         part.validate(run)
-    if not run.election_model.contenders:
+    election = run.election_model
+    for host, entry in run.ensemble.items():
+        if entry.role == "candidate" and host not in election.outside_contenders:
+            raise InvalidValue(f"ensemble: {host} is a candidate, but no plug-in of the run defines its election")
+    if not election.contenders:
         raise InvalidValue("the ensemble has no participant")
 
 

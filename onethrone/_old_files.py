@@ -134,7 +134,9 @@ def plugins_of_run(run: Mapping[str, Any]) -> set[str]:
     plugins = {plugin for key, (plugin, unset) in _RUN_KEYS.items() if run.get(key) not in (None, unset)}
     ensemble = run.get("ensemble")
     entries = ensemble.values() if isinstance(ensemble, dict) else ()
-    if any(isinstance(entry, dict) and entry.get("role") == "candidate" for entry in entries):
+    if run.get("plugins") is None and any(
+        isinstance(entry, dict) and entry.get("role") == "candidate" for entry in entries
+    ):
         plugins.add("leases")
     if isinstance(replication := run.get("replication"), dict):
         if any(map(replication.get, MARKER_KEYS.values())):

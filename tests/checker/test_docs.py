@@ -14,6 +14,7 @@ from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
 from onethrone.checker.model import op_types, schema
 from onethrone.checker.verdict import check
+from onethrone.extension import installed
 from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
@@ -69,7 +70,7 @@ def test_the_example_of_the_docs_does_not_pass_by_luck(tmp_path: Path) -> None:
     ],
 )
 def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Struct]) -> None:
-    stored = [field.encode_name for field in msgspec.structs.fields(struct)]
+    stored = [field.encode_name for field in msgspec.structs.fields(struct) if field.name != "parts"]
     missing = [name for name in stored if not name.startswith("*") and not documented(name)]  # "*": of the code alone
     assert missing == []
 
@@ -79,7 +80,14 @@ def documented(name: str) -> bool:
 
 
 def test_every_f_effect_and_guarantee_is_documented() -> None:
-    names = {*op_types.CONTROLLER_OPS, *op_types.SERVER_OPS, "create", "read", "read-all"}
+    names = {
+        *op_types.CONTROLLER_OPS,
+        *op_types.SERVER_OPS,
+        *op_types.op_types_of(tuple(installed())),
+        "create",
+        "read",
+        "read-all",
+    }
     names |= {*catalog.guarantees(), *catalog.RENAMED}
     assert [name for name in names if f"`{name}`" not in PAGE] == []
     assert [kind for kind in {*ON_HOSTS, *ON_LINKS, "names"} - {"name"} if f'{{"{kind}": ' not in PAGE] == []

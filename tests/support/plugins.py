@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from onethrone import extension
+from onethrone.checker.model import extensions, op_types
 from onethrone.plugin import Plugin
 
 
@@ -33,8 +34,14 @@ def installed_plugins(*plugins: Plugin, **targets: str) -> Iterator[None]:
             targets[plugin.name] = f"{__name__}:PLUGIN_{number}"
         write_entry_points(Path(folder), **targets)
         patch.syspath_prepend(folder)
-        extension._discover.cache_clear()
+        _forget_plugins()
         try:
             yield
         finally:
-            extension._discover.cache_clear()
+            _forget_plugins()
+
+
+def _forget_plugins() -> None:
+    """Clears what is cached by a plug-in's name, which another test may use for a different plug-in."""
+    for cached in (extension._discover, extensions._loaded, op_types.op_types_of, op_types.client_op_names):
+        cached.cache_clear()
