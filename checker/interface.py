@@ -90,6 +90,9 @@ class ViolationType:
         requires: What a run needs to test it, if exercising its guarantee is not enough.
         causes: The causes that its findings can have. Only a code with causes can belong to several guarantees.
         levels: Whether it is a failure, a warning or harmless, if its guarantee is enforced and if it is not.
+        why_harmless: What the report says about such findings if they are only statistics.
+        shown_as: How the timeline draws it: "split" for two leaders, or what became of the writes in its `spans`, such
+            as "lost". Empty for an ordinary bar.
     """
 
     code: str
@@ -106,6 +109,8 @@ class ViolationType:
     requires: Requirement | None = None
     causes: tuple[str, ...] = ()
     levels: Levels = VIOLATION
+    why_harmless: str = "This system allows it, and it is not counted as harm."
+    shown_as: str = ""
 
     @property
     def names(self) -> list[str]:
@@ -154,6 +159,7 @@ class Guarantee:
         accounts: Returns its part of the ledger of writes, even for a run that it does not apply to.
         stat_labels: Display labels for the keys of `Result.stats` that are not self-explanatory.
         condition: The timeline's label for a violation that lasts a while, such as "no agreement on a {leader}".
+        condition_of: Returns that label for one finding, or None for the usual label.
         held: Returns a clause for the summary of a passed run in which the guarantee held.
         unharmed: Returns a sentence for the report of a failed run in which the guarantee held, or "".
         remark: Returns sentences for the summary of any run, or "".
@@ -181,6 +187,7 @@ class Guarantee:
     accounts: Callable[[Table], Iterable[Account]] = lambda _: ()
     stat_labels: Mapping[str, str] = field(default_factory=dict)
     condition: str = ""
+    condition_of: Callable[[ViolationRecord], str | None] = lambda _: None
     held: Callable[[GuaranteeSummary], str] = lambda _: ""
     unharmed: Callable[[GuaranteeSummary], str] = lambda _: ""
     remark: Callable[[GuaranteeSummary], str] = lambda _: ""

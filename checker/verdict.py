@@ -39,7 +39,7 @@ from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.interface import Guarantee
 from onethrone.checker.loading import load, tabulate
-from onethrone.checker.model.election_kinds import ElectionKind
+from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.model.gap_record import GapRecord
 from onethrone.checker.model.ledger import WriteCounts
 from onethrone.checker.model.levels import WarningPolicy
@@ -143,6 +143,17 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def election(self) -> ElectionKind:
         """How the run's leader was chosen, as inferred from which guarantees have results."""
         return catalog.election_of(result.name for result in self.results)
+
+    @property
+    def leader_title(self) -> str:
+        """What to call the leader that the run tested, such as "primary"."""
+        # The system's own word is for a server, and would be wrong for any other contender.
+        return self.words.leader if self.election == AMONG_SERVERS else "leader"
+
+    @property
+    def is_about_cluster(self) -> bool:
+        """False if a plug-in gives the run another main subject, so that text about the cluster has to name it."""
+        return not any(part.has_own_subject for part in self.plugin_parts)
 
     @property
     def reasons(self) -> list[str]:
@@ -323,6 +334,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return summary.describe_unharmed(self.valid, results, self.words)
 
     @property
+    def missed_scenarios(self) -> list[str]:
+        """The names of the scenarios that were possible, but did not run or missed their target."""
+        return [name for name, reach in self.scenarios.items() if not (reach.reached or reach.impossible)]
+
+    @property
     def violated(self) -> list[str]:
         """The names of the guarantees that fail the run."""
         return [result.name for result in self.results if result.valid is False]
@@ -330,7 +346,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def writes_of(self, finding: ViolationRecord) -> WriteCounts | None:
         """Returns the ledger's totals for the writer that a finding is about, or None if there are none."""
         same = (counts for counts in self.writes if counts.guarantee == finding.guarantee)
-        return next((counts for counts in same if finding.application in ("", counts.writer)), None)
+        return next((counts for counts in same if finding.service in ("", counts.writer)), None)
 
     def group_name(self, group: str) -> str:
         """Returns the name of a group for use in a sentence, such as "stream orders"."""

@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from onethrone.harness.campaign.jobs.remote import WorkerCluster
     from onethrone.harness.hosts.provision.interface import Provisioner
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.report.advisors import Advisor
+    from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
@@ -51,6 +53,8 @@ class Reporting:
     Each part has its own loader, so that the live view, for example, does not import the code of the page.
     """
 
+    wording: Loader[VerdictWording] | None = None
+    """Rows in the terminal, key figures, and advice on inconclusive runs."""
     file: str = ""
     """A run whose folder has a file with this name gets `page`, even if its history does not name the plug-in."""
 
@@ -129,6 +133,8 @@ class Plugin(Declaration):
 
     checks: tuple[Loader[Checks], ...] = ()
     """Guarantees, reasons why a run is inconclusive, and a part of the verdict."""
+    advisors: tuple[Loader[Advisor], ...] = ()
+    """Known bugs and next steps, for any run of a system other than the built-in server."""
 
     # ---- Reports
 

@@ -191,7 +191,7 @@ def _check_exit(table: Table, findings: Findings, host: str, op: Op) -> None:
     last_words = f"; it last logged {stopped.last_words[:200]!r}" if stopped.last_words else ""
     message = f"the service {name} {stopped.describe()} at {seconds(op.time)} s, and stayed down{last_words}"
     finding = findings.new(STAYED_DOWN, message, [op.index], [host], op.time)
-    finding.application = name
+    finding.service = name
     finding.advice = "Handle the error and reconnect, or give the service a `restart:` policy"
     killed = Reason("killed", "something else killed it, perhaps because this machine ran out of memory")
     findings.append(finding, ["presence", "lines"], killed if stopped.is_sigkill else None)
@@ -214,7 +214,7 @@ def _check_health(table: Table, findings: Findings, service: CheckedService) -> 
     ops = [service.last_pass.index, first.index, last.index]
     numbers = {"duration_s": seconds(last.time - first.time), "late_s": late_s}
     finding = findings.new(UNHEALTHY, message, ops, [service.host], first.time, **numbers)
-    finding.application = name
+    finding.service = name
     finding.spans = [(first.time, last.time)]
     finding.advice = "Make the service reconnect after an error, and give its requests a timeout"
     if overdue := findings.add_sums(_compare(table, service, service.deadline_ns)).overdue:
@@ -228,7 +228,7 @@ def _check_health(table: Table, findings: Findings, service: CheckedService) -> 
 
 def _services(of: Phrases) -> str:
     """Returns a phrase such as "The service api" or "The services api and worker"."""
-    names = sorted({finding.application for finding in of.violations})
+    names = sorted({finding.service for finding in of.violations})
     return f"The {'services' if len(names) > 1 else 'service'} {join_with_and(names)}"
 
 

@@ -340,6 +340,7 @@ def _two_leaders(of: Phrases) -> str:
 
 TWO_LEADERS = ViolationType(
     code="two-leaders",
+    shown_as="split",
     requires=Requirement(lambda _, result: result.stats.get("epochs"), "no leader reported an epoch"),
     severity="critical",
     title="two leaders were elected in the same epoch",
@@ -351,6 +352,7 @@ TWO_LEADERS = ViolationType(
 
 TWO_PRIMARIES = ViolationType(
     code="two-primaries",
+    shown_as="split",
     requires=Requirement(lambda table, _: table.run.replication, "the system has no primary with replicas"),
     severity="critical",
     title="two primaries accepted writes at the same time",

@@ -86,8 +86,7 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """Why the finding does not count as a violation, if there is such an explanation.
 
     `DATA_FAULT` for the impact of a data fault, with the causes in `faults`. `KNOWN_LIMIT` for a known limit.
-    `DNS_FAULT` for a DNS outage. `SETTING` for an outage that a setting asks for. A key of
-    `plugins.leases.checker.allowances.ALLOWANCES` for an overlap that no lease could have prevented.
+    `DNS_FAULT` for a DNS outage. `SETTING` for an outage that a setting asks for. Plug-ins add their own.
     """
     spans: list[tuple[int, int]] = []
     """For an `overlap`, the parts between `since` and `until` in which both candidates were working.
@@ -103,8 +102,8 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     """What the user can change to avoid it, as a sentence without a period, or "" if we do not know."""
     setting: str = ""
     """The name of the setting that did not work, or that asks for this outage."""
-    application: str = ""
-    """For a finding about one of the user's applications or services, its name."""
+    service: str = msgspec.field(default="", name="application")
+    """For a finding about a program that uses the cluster, and not about the cluster itself, that program's name."""
     gap: GapRecord | None = None
     """For a missed deadline, the sum that leads from the raw gap to this finding."""
 

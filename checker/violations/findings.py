@@ -287,7 +287,7 @@ class Findings:
     def _add_dns_faults(self, finding: ViolationRecord) -> None:
         """Adds the DNS faults at the time of a finding, if any, to the finding's message and `faults`."""
         span = (finding.since or finding.time, finding.until or finding.time)
-        if finding.application:  # a stuck application outlasts many faults that have nothing to do with it
+        if finding.service:  # a stuck service outlasts many faults that have nothing to do with it
             span = (span[0], finding.time)
         if causes := {cause["fault"]: cause for cause in dns.causes(self._table, self._table.run.ensemble, *span)}:
             finding.message += f"; at the same time, {dns.describe(causes.values())}"

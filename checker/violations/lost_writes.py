@@ -88,5 +88,6 @@ BY_CLUSTER = ViolationType(
     rank=10,
     extent=by_number("lost"),
     causes=(ledger.CLUSTER,),
+    shown_as="lost",
 )
 """The loss of writes that the cluster itself acknowledged. Each guarantee adapts the wording to its writer."""

@@ -72,7 +72,7 @@ def _has_time(last: FollowUp, plan: CampaignPlan) -> bool:
     return plan.shrink.limit_s - last.took_s >= 2 * RUN_MIN_S
 
 
-def urgency(job: Job, totals: Totals) -> tuple[bool, tuple[int, int]]:
+def urgency(job: Job, totals: Totals) -> tuple[bool, tuple[int, ...]]:
     """Returns a sort key for shrink jobs: targets without a shrunk failure first, then the worst failure first."""
     group = _group(job, totals)
     return bool(_shrunk_siblings(group, totals)), badness(group.failure)

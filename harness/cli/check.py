@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
-import msgspec
 
 from onethrone.checker.analysis.reported_errors import LoggedError
 from onethrone.checker.conclusions.summary import label
@@ -130,20 +129,19 @@ def check_with_progress(
 
 
 def _with_details(path: Path, verdict: Verdict, as_json: bool) -> str:
-    """Returns the output of `onethrone check` for a run or an imported incident: JSON, full details or a summary."""
-    run = run_op.run_of(path)
-    if run is None or run.imported is None:
-        if as_json or current().verbose:
-            return verdict_file.text(verdict) if as_json else render(verdict, _explainer(path, verdict))
-        from onethrone.harness.report.conclusion import conclusion
+    """Returns the output of `onethrone check`: JSON, full details or the conclusion."""
+    if verdict.plugins:
+        from onethrone.harness.report.wording import narrative_of  # slow to import
 
-        return f"{conclusion(path, verdict)}\n"
-    from onethrone.plugins.incidents.analysis import summarize
-    from onethrone.plugins.incidents.report import terminal_text
+        if narrative := narrative_of(resolve(path), verdict):
+            if as_json:
+                return verdict_file.text(verdict, **narrative.json_keys())
+            return narrative.text(is_verbose=current().verbose)
+    if as_json or current().verbose:
+        return verdict_file.text(verdict) if as_json else render(verdict, _explainer(path, verdict))
+    from onethrone.harness.report.conclusion import conclusion
 
-    if as_json:
-        return verdict_file.text(verdict, incident=msgspec.to_builtins(summarize.summarize_history(path)))
-    return (terminal_text.render if current().verbose else terminal_text.brief)(resolve(path), verdict)
+    return f"{conclusion(path, verdict)}\n"
 
 
 def _explainer(path: Path, verdict: Verdict) -> Callable[[ViolationRecord], Explanation] | None:
@@ -166,7 +164,7 @@ def render(verdict: Verdict, explain: Callable[[ViolationRecord], Explanation] |
     width = max(len(result.name) for result in verdict.results)
     for result in verdict.results:
         word = result.status.replace("failed", "FAILED")
-        lines.append(f"  {result.name:<{width}}  {word:<12}  {_stats(result)}".rstrip())
+        lines.append(f"  {result.name:<{width}}  {word:<12}  {_stats(result, verdict.plugins)}".rstrip())
     if account := verdict.account_s:
         guarantee = next(result.name for result in verdict.results if "account_s" in result.stats)
         times = [f"{label(guarantee, f'{state}_s')} {time_s} s" for state, time_s in account.items() if time_s]
@@ -221,11 +219,12 @@ def _reported_error(error: LoggedError) -> str:
     return f"  - {error.description} ({', '.join(error.hosts)}); first at {error.time / 1e9:.3f} s{line}"
 
 
-def _stats(result: Result) -> str:
+def _stats(result: Result, plugins: tuple[str, ...]) -> str:
     """Formats the scalar statistics of a guarantee's result on one line."""
     shown = {name: value for name, value in result.stats.items() if not isinstance(value, list | dict)}
     return "; ".join(
-        f"{label(result.name, name)} {value}{' s' if name.endswith('_s') else ''}" for name, value in shown.items()
+        f"{label(result.name, name, plugins)} {value}{' s' if name.endswith('_s') else ''}"
+        for name, value in shown.items()
     )
 
 

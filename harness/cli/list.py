@@ -1,14 +1,15 @@
-"""`onethrone list`: the names that --system, --store, --faults, --bug, --guarantee, --fail-on and --workload take."""
+"""`onethrone list`: the names that --system, --faults, --bug, --guarantee, --fail-on and --workload take."""
 
 from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Iterator
-from typing import Literal
+from collections.abc import Callable, Iterable, Iterator
+from typing import Literal, NamedTuple
 
 import click
 
+from onethrone.extension import PluginError, offers_to
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import JSON
 
@@ -26,14 +27,6 @@ def _systems() -> Iterator[Row]:
         except UsageError as error:  # one broken plug-in must not hide the others
             description = f"Cannot be loaded: {error.message}"
         yield {"name": name, "description": description, "default": name == registry.DEFAULT}
-
-
-def _stores() -> Iterator[Row]:
-    """Yields a row for each lock service that --store accepts by name."""
-    from onethrone.plugins.leases.systems import stores
-
-    for name in stores.names():
-        yield {"name": name, "description": stores.describe(name)}
 
 
 def _faults() -> Iterator[Row]:
@@ -102,12 +95,16 @@ def _workloads() -> Iterator[Row]:
     yield from _installed("workload")
 
 
-_LISTS = {
+class ListTopic(NamedTuple):
+    """Something that `onethrone list` can list. A plug-in adds one with `Offer(to="onethrone list")`."""
+
+    rows: Callable[[], Iterable[Row]]
+    hint: str
+    """The last lines of the output, which say how to use the names."""
+
+
+_LISTS: dict[str, tuple[Callable[[], Iterable[Row]], str]] = {
     "systems": (_systems, "Choose one with --system NAME, or describe yours in a file: --system ./mine.toml"),
-    "stores": (
-        _stores,
-        "Choose one with --store NAME --candidate COMMAND. Any other system can also be the lock service.",
-    ),
     "faults": (_faults, "Choose some with --faults A,B. `onethrone hosts check` shows which ones your hosts support."),
     "bugs": (_bugs, "Plant one in the built-in server with --bug NAME, to check that Onethrone finds it."),
     "guarantees": (
@@ -123,8 +120,22 @@ _LISTS = {
 }
 
 
+def _topic_names() -> list[str]:
+    first, *others = _LISTS
+    return [first, *offers_to("onethrone list"), *others]
+
+
+def _topic(name: str) -> ListTopic:
+    if name in _LISTS:
+        return ListTopic(*_LISTS[name])
+    offered = offers_to("onethrone list")[name]()
+    if not isinstance(offered, ListTopic):
+        raise PluginError(f"the plug-in that offers `onethrone list {name}` must return a ListTopic.")
+    return offered
+
+
 @click.command("list")
-@click.argument("topic", type=click.Choice(list(_LISTS)))
+@click.argument("topic", type=click.Choice(_topic_names()))
 @JSON
 def list_command(topic: str, as_json: bool) -> None:
     """List the available systems, lock services (stores), fault types, bugs, guarantees, warnings or workloads.
@@ -136,7 +147,7 @@ def list_command(topic: str, as_json: bool) -> None:
       # Show what you can pass to --faults
       onethrone list faults
     """
-    rows, hint = _LISTS[topic]
+    rows, hint = _topic(topic)
     if as_json:
         click.echo(json.dumps({topic: list(rows())}))
         return

@@ -14,6 +14,7 @@ is harmless even if a template forgets to escape it.
     members               membership changes, and who was a member when
     clients               latency and throughput
     applications          the downtime and the requests of the user's applications
+    wording, advisors     what plug-ins add to the terminal's conclusion, the key figures and the next steps
     next_steps            the commands to run next
     inconclusive          why a run is inconclusive, and what to do about it
     chart                 the data that the page's script draws

@@ -228,7 +228,9 @@ def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], importe
         "noted": noted,
         "replay_command": _replay_command(run.folder, rows),
         "proofs": [_proof_row(op, timeline) for op in run.proofs.values()],
-        "guarantees": [guarantee_row(result, facts["explanations"], timeline.words) for result in verdict.results],
+        "guarantees": [
+            guarantee_row(result, facts["explanations"], timeline.words, verdict.plugins) for result in verdict.results
+        ],
         "groups": group_rows(groups, verdict, timeline, violations),
         "hosts": list(run.hosts.values()),
         "roles": {host["name"]: host["label"] for host in run.lanes.values() if host["label"]},

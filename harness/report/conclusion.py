@@ -10,7 +10,7 @@
 
 A run with warnings is about its worst warning, and has a row for each type of warning, with its code. A passing run
 also shows its longest outage, and an inconclusive run its first reason. "Not tested" names only the most
-important gap. Each of the user's applications has lines for its downtime and its requests, whatever the verdict.
+important gap. Plug-ins add their own rows (`harness.report.wording`).
 `Verdict.summary`, the report and `--json` have the rest.
 """
 
@@ -18,7 +18,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from operator import itemgetter
 from pathlib import Path
 
 from onethrone.checker.analysis import failover_cost
@@ -28,23 +29,19 @@ from onethrone.checker.model.ledger import LOST_WRITE, OWN_CLIENTS, WriteCounts
 from onethrone.checker.model.results import NOT_TESTED, format_duration
 from onethrone.checker.model.schema import OUT_OF_TIME
 from onethrone.checker.model.wording import describe_cluster
-from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations import dns_outages
-from onethrone.checker.violations.impact import ImpactSentence, impact_of, name_cluster
+from onethrone.checker.violations.impact import ImpactSentence, name_cluster
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.next_steps import Briefing, error_advice, has_given_schedule, make_briefing
+from onethrone.harness.report.wording import (
+    wordings_of,
+)
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.util.terminal.printing import colored, with_rows
-from onethrone.nemesis.generator import CLIENT_BASIC
-from onethrone.nemesis.scenarios import SCENARIOS, Among
-from onethrone.plugins.applications.checker import downtime_text
-from onethrone.plugins.applications.checker.verdict_part import summaries_of
-from onethrone.plugins.kubernetes.checker.verdict_part import pod_summary_of
-from onethrone.plugins.leases.checker.checks import allowed_overlaps
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 
 LISTED_MAX = 2
 """Maximum number of impacts, or of fault types, that the conclusion names. Lost writes are always named."""
@@ -106,21 +103,28 @@ def conclusion(
         "Warning": _describe_warnings(verdict),
         "Accepted": [_with_code(accepted, verdict) for accepted in verdict.accepted_impact],
         **_advice_row(verdict),
-        "Downtime": _downtime(verdict),
-        "Requests": [downtime_text.describe_requests(application) for application in summaries_of(verdict)],
         "Outage": _outage(verdict),
         "Worst gap": verdict.worst_gap_text,
-        "Settings": _describe_settings(verdict),
-        "Kubernetes": pod_summary_of(verdict),
         "Tested": tested,
         "Stopped": _early_stop(verdict),
-        "Not tested": next(_untested(verdict), other_faults),
+        "Not tested": _untested(verdict) or other_faults,
         "Report": _report(resolve(path), verdict),
         "Next": advice or next_command,
     }
-    ending = with_rows(colored(headline, "unknown" if verdict.outcome == "warnings" else verdict.valid), rows.items())
+    headline = colored(headline, "unknown" if verdict.outcome == "warnings" else verdict.valid)
+    ending = with_rows(headline, _with_plugin_rows(rows, verdict))
     explanation = [briefing.explanation, briefing.finding] if with_explanation else []
     return "\n\n".join(filter(None, [*explanation, ending]))
+
+
+def _with_plugin_rows(rows: Mapping[str, Sequence[str]], verdict: Verdict) -> list[tuple[str, Sequence[str]]]:
+    """Returns the core's rows, with each plug-in's row before the one that it names, or else before "Tested"."""
+    added = [row for wording in wordings_of(verdict) for row in wording.rows(verdict)]
+    merged: list[tuple[str, Sequence[str]]] = []
+    for label, lines in rows.items():
+        merged += [(row.label, row.lines) for row in added if label == (row.before if row.before in rows else "Tested")]
+        merged.append((label, lines))
+    return merged
 
 
 def _report(path: Path, verdict: Verdict) -> str:
@@ -152,8 +156,8 @@ def _main_impact(verdict: Verdict) -> list[ImpactSentence]:
 def _lowercase_opening(sentence: str, verdict: Verdict) -> str:
     """Returns the sentence with its first letter in lowercase, unless it starts with a name."""
     hosts = [host for result in verdict.results for finding in result.findings for host in finding.servers]
-    applications = [finding.application for result in verdict.results for finding in result.findings]
-    names = {"Onethrone", *verdict.cluster_under_test.split(), *hosts, *applications}
+    services = [finding.service for result in verdict.results for finding in result.findings]
+    names = {"Onethrone", *verdict.cluster_under_test.split(), *hosts, *services}
     word = _CAPITALIZED_WORD.match(sentence)
     return sentence[0].lower() + sentence[1:] if word and word[0] not in names else sentence
 
@@ -178,26 +182,17 @@ def _describe_warnings(verdict: Verdict) -> list[str]:
     return lines
 
 
-def _describe_settings(verdict: Verdict) -> list[str]:
-    """Returns a line with the settings that did not work, and a line with the reason for each other setting."""
-    broken = [setting.name for setting in verdict.settings if setting.status == "did not work"]
-    lines = [f"{join_with_and(broken)} did not work"] if broken else []
-    for status in ("worked on some members", "worked", "not tested"):
-        lines += [f"{one.name} {status}: {one.reason}" for one in verdict.settings if one.status == status]
-    return lines
-
-
 def _with_code(impact: ImpactSentence, verdict: Verdict) -> str:
     """Returns a warning's code and its first sentence, such as "lost-write: lost 3 of 90 acknowledged writes"."""
     return f"{impact.code}: {_lowercase_opening(with_subject(impact, verdict).brief, verdict).removesuffix('.')}"
 
 
 def with_subject(impact: ImpactSentence, verdict: Verdict) -> ImpactSentence:
-    """Returns the sentence with the cluster's name in it, so that it is not mistaken for one about an application.
+    """Returns the sentence with the cluster's name in it, so that it is not mistaken for one about another subject.
 
-    It stays unchanged if it is not about the cluster, or if the run has no applications.
+    It stays unchanged if it is not about the cluster, or if the run has no other subject.
     """
-    if not summaries_of(verdict):
+    if verdict.is_about_cluster:
         return impact
     return impact._replace(text=name_cluster(impact.text, impact.code, verdict.cluster_under_test, impact.guarantee))
 
@@ -230,9 +225,8 @@ def _further_impact(verdict: Verdict) -> Iterator[str]:
     losses = [impact for impact in verdict.impact[LISTED_MAX:] if impact.code == LOST_WRITE]
     yield from (with_subject(impact, verdict).text for impact in (*verdict.impact[1:LISTED_MAX], *losses))
     yield from _slow_boots(verdict)
-    fenced = [overlap for overlap in allowed_overlaps(verdict) if overlap.level == "statistic"]
-    for impact in impact_of(fenced, verdict.results, verdict.words):
-        yield f"{impact.brief} That is harmless if the protected resource checks the fencing token."
+    for wording in wordings_of(verdict):
+        yield from wording.further_impact(verdict)
     yield verdict.fault_impact_text
     yield dns_outages.describe(verdict.dns_outages)
 
@@ -250,15 +244,6 @@ def _slow_boots(verdict: Verdict) -> list[str]:
     return [f"{reason.message}." for reason in unreported[:LISTED_MAX]]
 
 
-def _downtime(verdict: Verdict) -> list[str]:
-    """Returns a line for each notable outage of each application, with the cluster's share of it."""
-    return [
-        clause
-        for application in summaries_of(verdict)
-        for clause in downtime_text.describe_downtime(application, verdict.cluster_under_test)
-    ]
-
-
 def _early_stop(verdict: Verdict) -> str:
     """Says when and why a failed run stopped injecting faults early. Returns "" for any other run."""
     if verdict.stopped_early is None or verdict.valid is not False:
@@ -271,7 +256,7 @@ def _outage(verdict: Verdict) -> str:
     """Describes the cluster's longest outages. Returns "" if none was measured, or the run did not pass."""
     if verdict.valid is not True:
         return ""
-    longest, leader = verdict.longest, "leader" if verdict.election == THROUGH_LEASE else verdict.words.leader
+    longest, leader = verdict.longest, verdict.leader_title
     times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
     # An isolated primary may keep acknowledging writes while a client that looks for the primary reaches none.
     times_s["without a write through the proxy or Sentinels"] = longest.routed_wait_s
@@ -294,12 +279,12 @@ def _tested(verdict: Verdict) -> Iterator[str]:
         yield f"{plural(primary_changes, 'change')} of {verdict.words.leader} ({checked})"
     elif verdict.failovers and verdict.outcome != "passed":  # The headline of a plain pass has that number.
         yield plural(verdict.failovers, "failover")
-    if store_failovers := sum(result.stats.get("store_failovers", 0) for result in verdict.results):
-        yield f"{plural(store_failovers, 'failover')} of the lock service"
+    for wording in wordings_of(verdict):
+        yield from wording.tested(verdict)
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
     if writes := own_writes(verdict):
-        sender = " by Onethrone's own clients" if summaries_of(verdict) else ""
+        sender = "" if verdict.is_about_cluster else " by Onethrone's own clients"
         unverified = f", {writes.unverified:,} not verified" if writes.unverified else ""
         kept = f" (none lost{unverified})" if kept_all_writes(verdict) else ""
         yield f"{plural(writes.acknowledged, 'write')}{sender}{kept}"
@@ -332,58 +317,52 @@ def _untested_writes(verdict: Verdict) -> Iterator[str]:
             yield f"lost {counts.noun}s of {counts.writer} (no final read verified them)"
 
 
-def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
-    """Yields one phrase that names the scenarios for clients that missed their target or did not run, if any."""
-    reaches = {one.name: verdict.scenarios[one.name] for one in CLIENT_BASIC if one.name in verdict.scenarios}
-    groups = {
-        "missed the target": [name for name, reach in reaches.items() if reach.tried and not reach.reached],
-        "did not run": [name for name, reach in reaches.items() if not (reach.tried or reach.impossible)],
-        "not possible here": [name for name, reach in reaches.items() if reach.impossible],
-    }
-    if phrases := [f"{', '.join(names)} ({why})" for why, names in groups.items() if names]:
-        yield "; ".join(phrases)
-
-
-def _untested_pod_scenarios(scenarios: list[str]) -> Iterator[str]:
-    """Yields a phrase that names the Kubernetes scenarios among these untested ones, if there are any."""
-    if missed := [name for name in scenarios if name in SCENARIOS and SCENARIOS[name].among is Among.PODS]:
-        yield f"{', '.join(missed)} (did not run, or missed the target)"
-
-
-def _untested(verdict: Verdict) -> Iterator[str]:
-    """Yields phrases for what the run did not test, the most important first.
+def _untested(verdict: Verdict) -> str | None:
+    """Returns a phrase for the most important thing that the run did not test, or None.
 
     Faults that cannot apply to the system appear only in the HTML report, and so do such scenarios for the cluster.
     """
-    # Settings have a row of their own.
-    guarantees = [result.name for result in verdict.results if result.status == "not tested" and not result.settings]
-    scenarios = [name for name, reach in verdict.scenarios.items() if not (reach.reached or reach.impossible)]
+    own = {10: _untested_failover, 20: _untested_main_guarantees, 30: _untested_guarantees, 40: _untested_scenarios}
+    ranked = [(rank, phrase) for rank, phrases in own.items() for phrase in phrases(verdict)]
+    for wording in wordings_of(verdict):
+        ranked += wording.untested(verdict)
+    return min(ranked, key=itemgetter(0))[1] if ranked else None
+
+
+def _untested_failover(verdict: Verdict) -> Iterator[str]:
+    if verdict.failovers:
+        return
     # An outage that is reported as a warning already shows what became of the failover.
-    has_outage = any(result.name in ("convergence", "failover") and result.findings for result in verdict.results)
-    has_other_warning = verdict.outcome == "warnings" and not has_outage
-    if not verdict.failovers and verdict.valid == "unknown":
+    has_outage = any(one.findings for one in verdict.results if one.name == verdict.election.failover_guarantee)
+    if verdict.valid == "unknown":
         yield "failover"
-    elif not verdict.failovers and has_other_warning:
+    elif verdict.outcome == "warnings" and not has_outage:
         yield "failover time (no failover was checked against a deadline)"
-    # Most stacks rule out some scenario for clients, so that alone must not hide more important gaps.
-    if any(one.name in scenarios for one in CLIENT_BASIC):
-        yield from _untested_client_scenarios(verdict)
-    unchecked = {} if verdict.election == THROUGH_LEASE else verdict.untestable.guarantees
+
+
+def _untested_main_guarantees(verdict: Verdict) -> Iterator[str]:
+    unchecked = verdict.untestable.guarantees
     seen = [result.name for result in verdict.results if result.warnings or result.violations]
     seen += [counts.guarantee for counts in verdict.writes if counts.is_verified]
     for name, text in _MAIN_GUARANTEES.items():
         if name in unchecked and name not in seen:
             yield f"{text.format(leaders=verdict.words.leaders)} ({unchecked[name]})"
     yield from _untested_writes(verdict)
-    yield from _untested_pod_scenarios(scenarios)
+
+
+def _untested_guarantees(verdict: Verdict) -> Iterator[str]:
     if verdict.kept_unsynced:
         yield f"loss of unsynced data in {next(iter(verdict.kept_unsynced))}"
-    yield from (
-        text.format(leader=verdict.words.leader) for name, text in _UNTESTED_GUARANTEES.items() if name in guarantees
-    )
-    yield from (f"the {name} guarantee" for name in guarantees)
-    yield from _untested_client_scenarios(verdict)
-    if "long-partition" in scenarios:
+    # Settings have a row of their own.
+    names = [result.name for result in verdict.results if result.status == "not tested" and not result.settings]
+    for name, text in _UNTESTED_GUARANTEES.items():
+        if name in names:
+            yield text.format(leader=verdict.words.leader)
+    yield from (f"the {name} guarantee" for name in names)
+
+
+def _untested_scenarios(verdict: Verdict) -> Iterator[str]:
+    if "long-partition" in verdict.missed_scenarios:
         yield "a long partition"
-    if scenarios:
-        yield f"{plural(len(scenarios), 'fault scenario')} (run a campaign to cover more)"
+    elif verdict.missed_scenarios:
+        yield f"{plural(len(verdict.missed_scenarios), 'fault scenario')} (run a campaign to cover more)"

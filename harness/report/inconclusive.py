@@ -7,7 +7,9 @@ from typing import NamedTuple
 from onethrone.checker.model.wording import describe_cluster
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.formatting import visible
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
+from onethrone.harness.report.wording import (
+    wordings_of,
+)
 
 _QUIETER = "Use a less busy machine, or fewer servers."
 _LONGER = "Run the test for longer."
@@ -19,14 +21,6 @@ EXPLANATIONS = {
     "no-leader-ever": (
         "No server ever became {leader}.",
         "Read the server logs. If a server did become leader, fix the log patterns.",
-    ),
-    "faults-unknown": (
-        "The logs do not show which faults were active.",
-        "Replay the incident with `onethrone run --schedule`.",
-    ),
-    "epochs-recounted": (
-        "The logs may be from two clusters.",
-        "Import each cluster's logs separately, or use --since.",
     ),
     "no-fault": ("No fault took effect.", "Enable faults, and run for long enough to inject at least one."),
     "starved": ("The hosts were short of CPU time.", _QUIETER),
@@ -86,19 +80,6 @@ EXPLANATIONS = {
         "Something outside the test killed a server.",
         "Look for the kernel's OOM killer in the host's `dmesg`, then repeat the run.",
     ),
-    "pod-down": ("A pod did not come back.", "Read its log, and see what the kubelet reported on the timeline."),
-    "probe-loop": (
-        "A probe kept killing a pod after all faults were healed.",
-        "If the server only needs longer to start, add a startup probe, or raise the probe's failureThreshold.",
-    ),
-    "voters-changed": (
-        "The cluster changed its own voters, so its quorum was unknown.",
-        "Turn off whatever removes members, such as Autopilot's cleanup_dead_servers or a preStop hook.",
-    ),
-    "maybe-probe": (
-        "A server exited, and it is unknown whether a probe killed it.",
-        "Read the end of its log. With permission to get nodes/proxy, Onethrone can also count the probe's failures.",
-    ),
     "change-undecided": (
         "A membership change was still pending at the end of the run.",
         "See its outcome under Members in the report, and read the logs of the servers that have not applied it.",
@@ -127,11 +108,6 @@ EXPLANATIONS = {
     ),
     "evidence-pending": ("A {leader} did not have time to report its quorum.", _LONGER),
     "no-writes": ("No write was acknowledged.", _WORKLOAD),
-    "no-application-writes": (
-        "The application's client never wrote successfully, so its failover was not tested.",
-        "Check its address (`via`), its credentials and the proxy's configuration. "
-        "The report lists its errors under Clients.",
-    ),
     "no-appends": (
         "Appends did not work, so the lists were not fully tested.",
         "Read the clients' errors in the report: the cause may be in the system or in its client.",
@@ -141,10 +117,6 @@ EXPLANATIONS = {
         "Increase the write rate.",
     ),
     "no-final-read": ("The final read is missing.", _WORKLOAD),
-    "incomplete-list": (
-        "The application listed only some of its values, so lost writes were not counted.",
-        "Raise the limit in the `list` request, or set `next_page`.",
-    ),
     "catching-up": ("A member may still have been catching up.", "Give it more time with [time] collect_s."),
     "repeated-values": (
         "A final read returned some values twice.",
@@ -166,58 +138,6 @@ EXPLANATIONS = {
 }
 """The title and the advice for each reason code."""
 
-_LONG_FAULT = "Run the test for longer, or use a shorter lease."
-_STATE_LEASE = "Set the lease duration with --lease-time, or with `duration_s` under [lease]."
-
-LEASE_EXPLANATIONS = {
-    "no-leader-ever": (
-        "No candidate ever worked as leader.",
-        "Read the candidates' logs. The leader must print ACT while it works.",
-    ),
-    "no-long-fault": ("No fault lasted as long as the lease.", _LONG_FAULT),
-    "lead-never-moved": (
-        "The same candidate held the lease for the whole run.",
-        "Check that the other candidates compete for the same lease, and that the lease is as short as you specified.",
-    ),
-    "no-store-failover": (
-        "The lock service never failed over.",
-        "Raise the time limit, and check that the lock service can promote a replica.",
-    ),
-    "lease-assumed": ("The verdict depends on the lease duration, which Onethrone had to guess.", _STATE_LEASE),
-    "tenure-unclear": (
-        "It is unclear whether a candidate gave up leadership while another candidate was leader.",
-        "Print LEAD whenever a candidate becomes leader, or print a token with each ACT.",
-    ),
-    "token-unclear": (
-        "A candidate took over with a lower fencing token, but may have acquired it much earlier.",
-        "Print WANT whenever a candidate starts competing for the lease, and check where the tokens come from.",
-    ),
-    "uncertain": (
-        "It is unclear whether a fault explains what the candidates did.",
-        'Run the schedule again with one fault at a time, each with "after": "converged".',
-    ),
-    "late-work-report": (
-        "A candidate's last ACT line arrived after another candidate had taken over.",
-        "Print ACT more often, and flush each line.",
-    ),
-    "turns-unclear": ("The candidates may be taking turns.", "Print LEAD whenever a candidate becomes leader."),
-    "too-few-work-reports": (
-        "The candidates printed ACT too rarely to detect two leaders at once.",
-        "Print ACT about five times a second.",
-    ),
-    "store-lost-data": (
-        "The lock service lost data, which may explain the wrong fencing tokens.",
-        "Do not restart the lock service during the run, or use one that persists its data.",
-    ),
-    "store-unavailable": (
-        "The lock service was unavailable for a long time, and no fault explains it.",
-        "Read the lock service's log.",
-    ),
-    "no-recovery": ("The run did not show that a candidate works as leader after the last fault.", _LONGER),
-    "crashed": ("The lock service crashed, and no fault explains it.", "Read the end of its log, then repeat the run."),
-}
-"""The entries that replace or extend `EXPLANATIONS` in a run with a lease."""
-
 
 class ReasonGroup(NamedTuple):
     """The messages of all inconclusive reasons that share one code, with the code's title and advice."""
@@ -232,8 +152,9 @@ def group_reasons(verdict: Verdict) -> list[ReasonGroup]:
     if verdict.valid != "unknown":
         return []
     reason_groups: dict[str, ReasonGroup] = {}
-    has_lease = verdict.election == THROUGH_LEASE
-    explanations = EXPLANATIONS | LEASE_EXPLANATIONS if has_lease else EXPLANATIONS
+    explanations = dict(EXPLANATIONS)
+    for wording in wordings_of(verdict):
+        explanations.update(wording.explanations)
     for reason in verdict.inconclusive:
         title, advice = explanations.get(reason.code, ("The run tested too little to pass.", ""))
         title = title.format(

@@ -1,12 +1,11 @@
 """Suggests the commands to run after a run, the most useful first.
 
-    failed         try a known fix; shrink the run, unless it is already shrunk; repeat it; bisect; share it
+    failed         try a known fix; shrink the run, unless it is already shrunk; repeat it; ask advisors; share it
                    (if the failure depends on a test's own operations, no command can repeat it: only check or share it)
     warnings       shrink the run, unless it is already shrunk; repeat it; share it
     unfinished     repeat the run, once the error that ended it is fixed
     inconclusive   repeat the run: for longer, on a less busy machine, or with normal timeouts, depending on the reason
     passed         try another seed
-    imported       run the inferred schedule; share it
 
 Every command works as printed from the working directory, and paths below that directory are relative. No command
 includes the option that permits faults on real hosts. The reader has to add that.
@@ -14,7 +13,6 @@ includes the option that permits faults on real hosts. The reader has to add tha
 
 from __future__ import annotations
 
-import shlex
 import textwrap
 import tomllib
 from collections.abc import Iterator
@@ -26,20 +24,24 @@ from onethrone.checker.history.custom import PREFIX, is_custom
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
+from onethrone.harness.report.advisors import KnownFinding, advisors_for
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.formatting import as_dict, visible
+from onethrone.harness.report.wording import (
+    NextStep,
+    ReleaseOption,
+    narrative_of,
+    wordings_of,
+)
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import confirm_command, rerun_command
-from onethrone.harness.results.run_op import run_of
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.systems import registry
 from onethrone.harness.util.filesystem import files
 from onethrone.nemesis import SEED_MAX
-from onethrone.plugins.incidents.log_formats import STORES
-from onethrone.plugins.known_bugs import findings
 
 TRY_FIX = "Try the release that has the fix"
 ERROR_LINES_MAX = 20
@@ -49,56 +51,9 @@ _UNFINISHED = {"ended-early", "cut-off", "harness-failed"}
 _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
 
 
-class NextStep(NamedTuple):
-    """A shell command, and what it is for."""
-
-    label: str
-    command: str
-
-
-class KnownFinding(NamedTuple):
-    """The entry of docs/findings.md that a run resembles."""
-
-    title: str
-    fixed_in: str
-    """The nearest release with the fix. Empty if no fix is known."""
-    url: str
-    """The upstream issue or fix. May be empty."""
-    page: str
-    """The finding's section, such as `docs/findings.md#nats-forgets-votes-within-a-term`."""
-    has_violation: bool
-    """False if the bug shows only in the errors that the servers logged."""
-    unless: str = ""
-    """A mistake in the user's program that has the same symptom."""
-    other_guarantee: str = ""
-    """The violated guarantee that shows the bug, if it is not that of the worst violation."""
-
-    @property
-    def sentence(self) -> str:
-        """The text that tells the reader about the known bug and its fix."""
-        fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "There is no known fix."
-        if self.other_guarantee:
-            subject = f"The {self.other_guarantee} violation looks"
-        elif self.has_violation:
-            subject = "This looks"
-        else:
-            subject = "The errors in the server logs look"
-        caveat = f" You would see the same symptom if {self.unless}." if self.unless else ""
-        return f'{subject} like a known bug: "{self.title}". {fix}{caveat}'
-
-
 def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     """Returns the known bug from docs/findings.md that the run resembles, or None."""
-    match = findings.match(verdict, timeline)
-    if match is None:
-        return None
-    finding, violation = match
-    fixed_in = finding.fix_for(finding.version_in(timeline))
-    known = KnownFinding(finding.title, fixed_in, finding.url, finding.page, violation is not None, finding.unless)
-    if violation is None or violation.guarantee == verdict.worst_first[0].guarantee:
-        return known
-    # A system may have several bugs, and the fix for this one need not end the worst violation.
-    return known._replace(other_guarantee=violation.guarantee)
+    return next(filter(None, (advisor.known_finding(verdict, timeline) for advisor in advisors_for(verdict))), None)
 
 
 def where_to_run(path: Path) -> str:
@@ -123,8 +78,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
         failure: A campaign's name for the failed run, which commands accept instead of its folder.
     """
     path = resolve(path)
-    if timeline.run and timeline.run.imported:
-        return steps_after_import(path)
+    if narrative := narrative_of(path, verdict):
+        return narrative.next_steps()
     folder = path if path.is_dir() else path.parent
     simulated = (folder / "simulated.json").exists()
     again = rerun_command(path, str(failure or ""), verdict.policy_options)
@@ -133,8 +88,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     is_harmful = verdict.outcome in ("failed", "warnings")
     if is_harmful and depends_on_test_ops(path, verdict.findings[0]):
         return [
-            _step("Check the history again (only your test can reproduce this run)", "check", str(folder)),
-            *_to_send(folder),
+            NextStep.of("Check the history again (only your test can reproduce this run)", "check", str(folder)),
+            *steps_to_share(folder),
         ]
     repeat, name = NextStep("Repeat the run", again), failure or folder
     if is_harmful:
@@ -173,25 +128,6 @@ def error_advice(path: Path, verdict: Verdict) -> list[str]:
     return ["Fix the error that ended the run, then run your command again.", *lines]
 
 
-def steps_after_import(path: Path) -> list[NextStep]:
-    """Returns at least one command to suggest for imported logs, given their folder or history file."""
-    path = resolve(path)
-    if not path.is_dir():
-        return [_step("Write a report", "report", str(path))]
-    run = run_of(path)
-    store = STORES.get(run.system) if run else None
-    if not ((path / "schedule.toml").exists() and (store or (path / "plan.toml").exists())):
-        return list(_to_send(path))
-    again = ["run", "--schedule", str(path)]
-    if store:
-        again += ["--store", store, "--candidate", "./YOUR-PROGRAM"]
-    return [
-        _step("Replay the inferred faults on local test hosts", *again),
-        _step("Show the inferred faults", *again, "--dry-run"),
-        *_to_send(path),
-    ]
-
-
 def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
     """Yields commands that vary a run that did not fail: normal timeouts, another seed, or a longer time."""
     plan, seed, options = folder / "plan.toml", verdict.run.get("seed"), verdict.policy_options
@@ -201,10 +137,10 @@ def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
         return
     if verdict.valid is True:
         other_seed = seed % SEED_MAX + 1 if isinstance(seed, int) else 1
-        yield _step("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed), *options)
+        yield NextStep.of("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed), *options)
     elif {reason.code for reason in verdict.inconclusive} & _TOO_SHORT:
         limit_s = max(60, 2 * round(verdict.run.get("length_s", 0)))
-        yield _step("Run for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s), *options)
+        yield NextStep.of("Run for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s), *options)
 
 
 def _generates_faults(plan: Path) -> bool:
@@ -224,20 +160,20 @@ def has_given_schedule(path: Path) -> bool:
 def _after_finding(
     folder: Path, verdict: Verdict, timeline: Timeline, again: NextStep, name: Path
 ) -> Iterator[NextStep]:
-    """Yields the commands for a failure or a warning: try a fix, shrink, repeat (`again`), bisect, and share.
+    """Yields the commands for a failure or a warning: try a fix, shrink, repeat (`again`), and share.
 
     `name` is how the commands refer to the run. Only a failure is worth trying on other releases.
     """
-    if verdict.violations and (fix := release_with_fix(verdict, timeline)):
-        system = f"{verdict.run.get('system', '')}@{fix}"
-        release = ("--set", f"version={fix}") if _is_library(timeline) else ("--system", system)
-        yield _step(TRY_FIX, "run", "--schedule", str(name), *release, *verdict.policy_options)
+    option = _release_option(verdict, timeline) if verdict.violations else None
+    if option and (fix := release_with_fix(verdict, timeline)):
+        release = (option.flag, option.prefix + fix)
+        yield NextStep.of(TRY_FIX, "run", "--schedule", str(name), *release, *verdict.policy_options)
     yield from _shrink_step(folder, verdict, name)
     yield again
-    if verdict.violations and _has_releases(verdict, timeline):
-        versions = ("--versions", f"{timeline.version}..")
-        yield _step("Find the release that fixes it", "bisect", str(name), *versions, *verdict.policy_options)
-    yield from _to_send(name)
+    if option:
+        for advisor in advisors_for(verdict):
+            yield from advisor.steps_on_other_releases(name, verdict, timeline)
+    yield from steps_to_share(name)
 
 
 def _shrink_step(folder: Path, verdict: Verdict, name: Path) -> Iterator[NextStep]:
@@ -247,7 +183,7 @@ def _shrink_step(folder: Path, verdict: Verdict, name: Path) -> Iterator[NextSte
     noun = "failure" if verdict.violations else "warning"
     guarantees = list(dict.fromkeys(violation.guarantee for violation in verdict.worst_first))
     worst = ["--guarantee", guarantees[0]] if len(guarantees) > 1 else []
-    yield _step(
+    yield NextStep.of(
         f"Find the fewest faults that reproduce the {noun}", "shrink", str(name), *worst, *verdict.policy_options
     )
 
@@ -257,28 +193,26 @@ def release_with_fix(verdict: Verdict, timeline: Timeline) -> str:
 
     Returns "" if no such release is known, or if Onethrone cannot download it.
     """
-    match = findings.match(verdict, timeline) if _has_releases(verdict, timeline) else None
-    if match is None or match.finding.version_in(timeline) != timeline.version:
+    if not _release_option(verdict, timeline):
         return ""
-    return match.finding.fix_for(timeline.version)
+    return next(filter(None, (advisor.release_with_fix(verdict, timeline) for advisor in advisors_for(verdict))), "")
 
 
-def _has_releases(verdict: Verdict, timeline: Timeline) -> bool:
-    """Returns True if Onethrone can run other releases of the tested system or library."""
-    if timeline.run and timeline.run.kubernetes:  # the user's images decide
-        return False
-    return _is_library(timeline) or (bool(timeline.version) and registry.has_releases(verdict.run.get("system", "")))
+def _release_option(verdict: Verdict, timeline: Timeline) -> ReleaseOption | None:
+    """Returns how to select another release of what the run tested, or None if Onethrone cannot run any other."""
+    if not timeline.version:
+        return None
+    system = verdict.run.get("system", "")
+    option = ReleaseOption("--system", f"{system}@") if registry.has_releases(system) else None
+    for wording in wordings_of(verdict):
+        option = wording.release_option(timeline, option)
+    return option
 
 
-def _is_library(timeline: Timeline) -> bool:
-    """Returns True if the run's version is that of a library that its candidates use."""
-    return bool(timeline.version) and timeline.run is not None and timeline.version in timeline.run.libraries.values()
-
-
-def _to_send(folder: Path) -> Iterator[NextStep]:
+def steps_to_share(folder: Path) -> Iterator[NextStep]:
     """Yields the commands for sharing a run: writing a bug report, and packing the run."""
-    yield _step("Write a bug report", "report", str(folder), "--to", "md")
-    yield _step("Pack the run to share it", "pack", str(folder))
+    yield NextStep.of("Write a bug report", "report", str(folder), "--to", "md")
+    yield NextStep.of("Pack the run to share it", "pack", str(folder))
 
 
 def require_repeatable_violation(folder: Path, guarantee: str, command: str) -> None:
@@ -360,8 +294,3 @@ def is_shrunk(folder: Path) -> bool:
     """Returns True if `shrink` produced this run, in the simulator or on hosts (in `OUT/runs/NAME/TIME`)."""
     has_explanation = any((folder / name).exists() for name in EXPLANATION_NAMES)
     return has_explanation or (folder / "../../../search.json").exists()
-
-
-def _step(label: str, *arguments: str) -> NextStep:
-    """Returns a step whose command is `onethrone` with these arguments, quoted for the shell."""
-    return NextStep(label, shlex.join(["onethrone", *arguments]))

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from onethrone.checker import catalog
 from onethrone.checker.conclusions.summary import stat_labels
+from onethrone.checker.interface import ViolationType
 from onethrone.checker.model.results import Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.checker.verdict import Verdict
@@ -28,12 +29,6 @@ A test compares it with the checker's formula.
 NOTED_MAX = 10
 """Maximum number of findings of one type that the page lists under "Also noted"."""
 
-_HARMS = {"lost-write": "lost", "overlap": "split", "two-primaries": "split", "two-leaders": "split"}
-_MARKS = {
-    "lost-write": "lost",
-    "application-duplicate-write": "duplicated",
-    "application-refused-write-applied": "refused but stored",
-}
 _NOUNS = {
     "failure": "violation",
     "warning": "warning",
@@ -43,10 +38,9 @@ _NOUNS = {
 }
 _WHY_ONLY_NOTED = {
     "accepted": "A warning that you accepted with --accept.",
-    "statistic": "This system allows it, and it is not counted as harm.",
+    "statistic": ViolationType.why_harmless,
     "unproven": "It would be a warning, but the history does not prove it.",
 }
-_FENCED = "Two leaders that no lease can prevent. Harmless if the protected resource checks the fencing tokens."
 _VERDICT_WORDS = {"warnings": "passed with warnings"}
 
 
@@ -104,7 +98,8 @@ class NotedGroup(NamedTuple):
 
 def statement_of(guarantee: str, words: Vocabulary) -> str:
     """Returns what a guarantee states, in the system's own terms, or "" if the guarantee is unknown."""
-    return words.fill(catalog.guarantees()[guarantee].statement) if guarantee in catalog.guarantees() else ""
+    declared = catalog.find(guarantee)
+    return words.fill(declared.statement) if declared else ""
 
 
 def in_own_words(name: str, words: Vocabulary) -> str:
@@ -134,12 +129,17 @@ def is_missed_deadline(finding: ViolationRecord) -> bool:
 
 def harm_of(finding: ViolationRecord) -> str:
     """Returns "lost" for our own lost writes, "split" for two leaders or primaries, and "" for any other finding."""
-    return "" if finding.application else _HARMS.get(finding.code, "")
+    return "" if finding.service else _shown_as(finding)
 
 
 def mark_of(finding: ViolationRecord) -> str:
-    """Returns what happened to the writes of an application, such as "duplicated", or "" for any other finding."""
-    return _MARKS.get(finding.code, "") if finding.application else ""
+    """Returns what happened to the writes of a service, such as "duplicated", or "" for any other finding."""
+    return _shown_as(finding) if finding.service else ""
+
+
+def _shown_as(finding: ViolationRecord) -> str:
+    kind = catalog.find_type(finding.code)
+    return kind.shown_as if kind else ""
 
 
 def noun_of(finding: ViolationRecord) -> str:
@@ -183,14 +183,16 @@ def _impact_row(impact: ViolationRecord, verdict: Verdict) -> dict[str, Any]:
     }
 
 
-def guarantee_row(result: Result, explanations: Mapping[str, str], words: Vocabulary) -> dict[str, Any]:
+def guarantee_row(
+    result: Result, explanations: Mapping[str, str], words: Vocabulary, plugins: Sequence[str]
+) -> dict[str, Any]:
     """Returns the template fields for one guarantee: its name, status, statistics and reasons.
 
     `explanations` maps each guarantee to how its deadline is calculated, or to why it is not checked.
     """
     metrics = dict(result.stats)
     metrics |= {f"{state}_s": length_s for state, length_s in as_dict(metrics.pop("account_s", None)).items()}
-    labels, stats = stat_labels(result.name), []
+    labels, stats = stat_labels(result.name, plugins), []
     for name, value in metrics.items():
         if value is not None:
             label, text = _format_stat(name, value)
@@ -261,19 +263,19 @@ def violation_data(finding: ViolationRecord, words: Vocabulary, row: ViolationRo
         "guarantee": in_own_words(finding.guarantee, words),
         "message": visible(finding.message),
         "op": finding.ops[0] if finding.ops else 0,
-        **({"application": visible(finding.application), "mark": mark_of(finding)} if finding.application else {}),
+        **({"application": visible(finding.service), "mark": mark_of(finding)} if finding.service else {}),
         **({"quorumless": list(map(visible, finding.servers))} if finding.guarantee == "stepping-down" else {}),
     }
 
 
 def _condition(finding: ViolationRecord, words: Vocabulary) -> str:
     """Returns a few words for the finding's bar on the timeline, such as "no agreement on a leader"."""
-    if finding.application and finding.guarantee == "application-recovery":
-        return f"{visible(finding.application)} is {'partly down' if 'failed_percent' in finding.numbers else 'down'}"
+    guarantee, kind = catalog.find(finding.guarantee), catalog.find_type(finding.code)
+    if guarantee and (own := guarantee.condition_of(finding)):
+        return visible(own)
     labels = {"lost-write": "writes that were later lost", "two-primaries": "two primaries"}
     if finding.code in labels:
         return labels[finding.code]
-    guarantee, kind = catalog.find(finding.guarantee), catalog.find_type(finding.code)
     # A guarantee's condition describes its main type of violation, and would be wrong for its other findings.
     if guarantee and guarantee.condition and kind in (None, guarantee.violation_types[0]):
         return words.fill(guarantee.condition)
@@ -288,7 +290,7 @@ def _bars(finding: ViolationRecord) -> list[tuple[int, int, str]]:
         return [(since, until, duration(until - since)) for since, until in finding.spans]
     if finding.since is None or finding.until is None:
         return []
-    # The headline of a missed lease failover gives the whole outage, which the leader row shows.
+    # With `outage_s`, the headline gives the whole outage, which the leader row shows.
     has_length = length_s(finding) > 0 and "outage_s" not in finding.numbers
     return [(finding.since, finding.until, format_duration(length_s(finding)) if has_length else "")]
 
@@ -312,8 +314,8 @@ def noted_groups(verdict: Verdict) -> list[NotedGroup]:
     """Groups the findings that do not affect the verdict by level and code, with accepted warnings first."""
     groups: dict[tuple[str, str], NotedGroup] = {}
     for finding in sorted(verdict.noted, key=lambda finding: finding.level):
-        is_fenced = (finding.level, finding.code) == ("statistic", "overlap")
-        why = _FENCED if is_fenced else _WHY_ONLY_NOTED[finding.level]
+        kind = catalog.find_type(finding.code) if finding.level == "statistic" else None
+        why = kind.why_harmless if kind else _WHY_ONLY_NOTED[finding.level]
         group = groups.setdefault((finding.level, finding.code), NotedGroup(visible(finding.code), why, []))
         group.findings.append(finding)
     return list(groups.values())

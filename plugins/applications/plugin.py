@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.extension import Offer
-from onethrone.plugin import Campaigning, Plugin
+from onethrone.plugin import Campaigning, Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.series.extension import SeriesRules
@@ -96,6 +97,12 @@ def _regression_tests() -> RegressionTests:
     return ApplicationTests()
 
 
+def _wording() -> VerdictWording:
+    from onethrone.plugins.applications.report.verdict_wording import ApplicationWording
+
+    return ApplicationWording()
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
@@ -110,4 +117,5 @@ PLUGIN = Plugin(
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),
+    report=(Reporting(wording=_wording),),
 )

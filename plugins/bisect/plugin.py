@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from onethrone.declarations.commands import Subcommand
 from onethrone.extension import Offer
 from onethrone.plugin import Plugin
+
+if TYPE_CHECKING:
+    from onethrone.harness.report.advisors import Advisor
 
 
 def _command() -> object:
@@ -19,6 +24,12 @@ def _listing() -> object:
     return LISTING
 
 
+def _advisor() -> Advisor:
+    from onethrone.plugins.bisect.advisor import BisectAdvisor
+
+    return BisectAdvisor()
+
+
 PLUGIN = Plugin(
     name="bisect",
     summary="Finds the release that fixed or introduced a bug.",
@@ -27,4 +38,5 @@ PLUGIN = Plugin(
     ),
     extends=("serve",),
     offers=(Offer("serve", "bisect", _listing),),
+    advisors=(_advisor,),
 )

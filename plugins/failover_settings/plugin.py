@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from onethrone.plugin import Plugin
+from onethrone.plugin import Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
+    from onethrone.harness.report.wording import VerdictWording
 
 
 def _checks() -> Checks:
@@ -16,8 +17,15 @@ def _checks() -> Checks:
     return SettingChecks()
 
 
+def _wording() -> VerdictWording:
+    from onethrone.plugins.failover_settings.verdict_wording import SettingWording
+
+    return SettingWording()
+
+
 PLUGIN = Plugin(
     name="failover_settings",
     summary="Checks that a primary's failover settings do what they promise.",
     checks=(_checks,),
+    report=(Reporting(wording=_wording),),
 )

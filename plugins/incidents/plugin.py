@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.commands import Subcommand
 from onethrone.extension import Offer
-from onethrone.plugin import Plugin
+from onethrone.plugin import Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.report.wording import VerdictWording
 
 
 def _command() -> object:
@@ -30,6 +31,12 @@ def _history() -> tuple[HistoryExtension, ...]:
     return EXTENSIONS
 
 
+def _wording() -> VerdictWording:
+    from onethrone.plugins.incidents.report.verdict_wording import IncidentWording
+
+    return IncidentWording()
+
+
 PLUGIN = Plugin(
     name="incidents",
     summary="Turns the logs of a real incident into a run.",
@@ -40,4 +47,5 @@ PLUGIN = Plugin(
     ),
     offers=(Offer("onethrone", "import_logs", _import_logs),),
     history=(_history,),
+    report=(Reporting(wording=_wording),),
 )

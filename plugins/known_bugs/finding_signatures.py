@@ -16,9 +16,8 @@ docs/findings.md describes each bug.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from fnmatch import fnmatchcase
-from itertools import pairwise, permutations
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from onethrone.checker.model.results import ViolationRecord
@@ -26,7 +25,6 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.results.timeline.leaders import Leadership
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
-from onethrone.plugins.leases.timeline import LeaseLeadership
 
 SLACK_NS = 10**9
 """Two events that are this close may have happened in either order."""
@@ -52,11 +50,6 @@ class SignatureEvidence(NamedTuple):
         """The faults that may have taken effect."""
         return [fault for fault in self.timeline.faults.values() if fault.happened]
 
-    @property
-    def lease_ns(self) -> int:
-        """The duration of the lease, or 0 if the system has no lease."""
-        return self.timeline.lease.duration_ns if self.timeline.lease else 0
-
     def violations(self, *codes: str) -> list[ViolationRecord]:
         """Returns the violations that have one of these codes."""
         return [violation for violation in self.verdict.violations if violation.code in codes]
@@ -78,7 +71,7 @@ class SignatureEvidence(NamedTuple):
         return self.timeline.acknowledged_at(violation.ops) if is_own_loss else []
 
 
-def _separates(fault: InjectedFault, one: str, other: str) -> bool:
+def separates(fault: InjectedFault, one: str, other: str) -> bool:
     """Returns True if the fault affects the link between the two hosts, in either direction."""
     return one in fault.links.get(other, ()) or other in fault.links.get(one, ())
 
@@ -362,7 +355,7 @@ def removes_two_at_once(violation: ViolationRecord, run: SignatureEvidence) -> b
         at, removed = second.requested, (first.step.host, second.step.host)
         leaders = [own.host for own in run.timeline.leaderships if own.since <= at <= run.timeline.until(own)]
         for partition in run.faults_during(at, at):
-            is_isolated = any(all(_separates(partition, leader, host) for host in removed) for leader in leaders)
+            is_isolated = any(all(separates(partition, leader, host) for host in removed) for leader in leaders)
             if (
                 is_isolated
                 and partition.since - SLACK_NS <= min(acknowledged) <= run.timeline.until(partition) + SLACK_NS
@@ -401,141 +394,4 @@ def _had_stuck_handover(leadership: Leadership, run: SignatureEvidence) -> bool:
     return len(requests) > 1 and any(
         fault.links or fault.takes_down or fault.affected("paused")
         for fault in run.faults_during(requests[0].since, requests[-1].since)
-    )
-
-
-# ---- libraries for leases --------------------------------------------------------------------------------------------
-
-
-def _isolates(fault: InjectedFault, host: str, run: SignatureEvidence) -> bool:
-    """Returns True if the fault separates the candidate on `host` from every server of the lock service."""
-    return all(_separates(fault, host, store) for store in run.timeline.voters)
-
-
-def _older_leadership(violation: ViolationRecord, run: SignatureEvidence) -> LeaseLeadership | None:
-    """Returns the leadership that should have ended in an unexplained overlap, or None for other violations."""
-    if violation.code != "overlap" or violation.explained_by or violation.since is None:
-        return None
-    older = next((host for host in violation.servers if host != violation.leader), "")
-    earlier = [own for own in run.timeline.lease_leaderships.of(older) if own.since <= violation.since]
-    return earlier[-1] if earlier else None
-
-
-def _faults_that_isolate(
-    leadership: LeaseLeadership, fault_type: str, run: SignatureEvidence
-) -> Iterator[InjectedFault]:
-    """Yields the faults of this type that isolated the leader from the lock service after its leadership began."""
-    for fault in run.faults:
-        if fault.type == fault_type and fault.since >= leadership.since and _isolates(fault, leadership.host, run):
-            yield fault
-
-
-def _stopped_by_itself(leadership: LeaseLeadership, run: SignatureEvidence) -> bool:
-    """Returns True if the leader stopped working by itself, and not because of a fault or the end of the run."""
-    if leadership.until >= run.timeline.shutdown - SLACK_NS:
-        return False
-    return not any(
-        leadership.host in (*fault.takes_down, *fault.affected("paused"))
-        for fault in run.faults
-        if abs(fault.took_effect - leadership.until) <= SLACK_NS
-    )
-
-
-def waits_for_answer_past_deadline(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if the old leader worked throughout a partition, and stopped once its pending request was answered.
-
-    A candidate that never stops does not listen to its library at all, which is another bug.
-    """
-    old = _older_leadership(violation, run)
-    if old is None or not _stopped_by_itself(old, run):
-        return False
-    for partition in _faults_that_isolate(old, "partition", run):
-        healed = partition.stop_requested
-        if healed is None or not partition.since <= (violation.since or 0) <= healed:
-            continue
-        longest_backoff_ns = healed - partition.since
-        if healed - SLACK_NS <= old.until <= healed + longest_backoff_ns + run.lease_ns:
-            return True
-    return False
-
-
-def works_on_after_refusal(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if the old leader kept working after its connections were refused and its lease expired."""
-    old = _older_leadership(violation, run)
-    if old is None or _stopped_by_itself(old, run):
-        return False
-    # The lease expires, and another candidate then needs up to one more to notice.
-    return any(
-        0 <= (violation.since or 0) - partition.since <= 2 * run.lease_ns
-        for partition in _faults_that_isolate(old, "refuse", run)
-    )
-
-
-def renews_expired_lock(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if a candidate took over from a paused leader, which then resumed work and never noticed."""
-    if violation.code != "overlap" or violation.explained_by or violation.since is None or len(violation.servers) != 2:
-        return False
-    leaderships = run.timeline.lease_leaderships
-    for pause in run.faults_during(violation.since - SLACK_NS, violation.since):
-        resumed = run.timeline.until(pause) + SLACK_NS
-        for paused, successor in permutations(violation.servers):
-            # The pause may split its work into two leaderships.
-            own = [one for one in leaderships.of(paused) if one.since <= resumed]
-            was_leader = any(one.since <= pause.since <= one.until + SLACK_NS for one in own)
-            took_over = any(pause.since <= one.since <= resumed for one in leaderships.of(successor))
-            if paused in pause.affected("paused") and was_leader and took_over and not _stopped_by_itself(own[-1], run):
-                return True
-    return False
-
-
-def expired_waiter_wins(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if two leaders shared a token, and one had been isolated while waiting until its lease expired."""
-    if violation.code != "token-reused" or len(violation.servers) < 2:
-        return False
-    for host in violation.servers:
-        leaderships = [own for own in run.timeline.lease_leaderships.of(host) if own.since <= violation.time]
-        for partition in run.faults:
-            # A lease is renewed when a third of it is over, so a partition of half its length may be enough.
-            is_long = 2 * (run.timeline.until(partition) - partition.since) >= run.lease_ns
-            if not (is_long and partition.since < violation.time and _isolates(partition, host, run)):
-                continue
-            # It must still be the same wait: a process that has led or restarted since has a new lease.
-            has_led = any(own.until >= partition.since for own in leaderships[:-1])
-            was_waiting = bool(leaderships) and leaderships[-1].since > partition.since and not has_led
-            has_restarted = bool(run.timeline.between(host, partition.since, violation.time))
-            if was_waiting and not has_restarted:
-                return True
-    return False
-
-
-def _revoked_leaderships(run: SignatureEvidence) -> Iterator[LeaseLeadership]:
-    """Yields the leaderships that lasted through a long disk hang on etcd's leader, and ended right after it."""
-    hosts_with_errors = {host for error in run.verdict.reported_errors for host in error.hosts}
-    for hang in run.faults:
-        ended = run.timeline.until(hang)
-        was_replaced = any(
-            own.host in hang.affected("disk") and own.since <= hang.since <= run.timeline.until(own) <= ended + SLACK_NS
-            for own in run.timeline.leaderships
-        )
-        if hang.type != "disk-slow" or ended - hang.since <= run.lease_ns or not was_replaced:
-            continue
-        for own in run.timeline.lease_leaderships.all:
-            ends_with_hang = own.since <= hang.since and -SLACK_NS <= own.until - ended <= run.lease_ns
-            is_only_fault = run.faults_during(hang.since, own.until + SLACK_NS) == [hang]
-            if ends_with_hang and is_only_fault and own.host in hosts_with_errors and _stopped_by_itself(own, run):
-                yield own
-
-
-def revokes_leases_after_hang(run: SignatureEvidence) -> bool:
-    """Returns True if a candidate lost a properly renewed lease when a hung fsync in etcd's old leader ended."""
-    return any(_revoked_leaderships(run))
-
-
-def overlaps_after_revocation(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if a new leader started before the old one could notice that a hung etcd revoked its lease."""
-    return any(
-        violation.guarantee in ("mutual-exclusion", "lease-expiry")
-        and own.host in violation.servers
-        and abs(violation.time - own.until) <= run.lease_ns
-        for own in _revoked_leaderships(run)
     )

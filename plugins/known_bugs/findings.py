@@ -4,7 +4,7 @@ A run matches a finding if it tested that system, in a release that may have the
 the worst violation of some guarantee (`finding_signatures`). Lost writes alone could be caused by any bug. A few bugs
 violate no guarantee, and show only in the errors that the servers log. Even a match is not proof, and reports say so.
 
-In a lease-based election, the bug is in a library that the candidates use, or in the lock service.
+Another plug-in adds bugs for its own runs by offering a tuple of `KnownBug` under its own name.
 
 >>> [finding.fixed_in for finding in FINDINGS if finding.system == "pysyncobj"]
 [('0.3.16',), ('0.3.8',), ()]
@@ -13,21 +13,25 @@ In a lease-based election, the bug is in a library that the candidates use, or i
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
 from typing import NamedTuple
 
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
+from onethrone.extension import PluginError, offers_to
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.known_bugs import finding_signatures as signatures
 from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
 
 
-class KnownBug(NamedTuple):
+@dataclass(frozen=True)
+class KnownBug:
     """A bug that Onethrone has found in another project."""
 
     system: str
-    """The system under test. With a lease, the candidates' library, or their lock service as in `etcd-server`."""
+    """The system under test."""
     title: str
     """Its heading in docs/findings.md."""
     explains: Callable[[ViolationRecord, SignatureEvidence], bool] | None
@@ -36,8 +40,6 @@ class KnownBug(NamedTuple):
     """The first release with the fix on each branch, oldest first.  Empty if we know of none."""
     url: str = ""
     """The project's own issue or fix."""
-    store: str = ""
-    """The lock service that the library talks to. Empty for a system without a lease."""
     unless: str = ""
     """A mistake in the user's program that has the same symptom."""
     since: str = ""
@@ -48,9 +50,13 @@ class KnownBug(NamedTuple):
     in_errors: Callable[[SignatureEvidence], bool] | None = None
     """Tests whether the bug shows in the logged errors of a run that violated no guarantee."""
 
+    def was_tested(self, verdict: Verdict, timeline: Timeline) -> bool:
+        """Returns True if the run tested the software that has this bug, in whatever release."""
+        return verdict.run.get("system") == self.system and timeline.election == AMONG_SERVERS
+
     def version_in(self, timeline: Timeline) -> str:
-        """Returns the release of the affected system or library that a run tested, or "" if that is unknown."""
-        return _libraries(timeline).get(self.system, "") if self.store else timeline.version
+        """Returns the release of the affected system that a run tested, or "" if that is unknown."""
+        return timeline.version
 
     @property
     def page(self) -> str:
@@ -89,15 +95,23 @@ class KnownBugMatch(NamedTuple):
     """The violation that it explains; None if it shows only in the errors that the servers logged."""
 
 
+def known_bugs(plugins: Collection[str]) -> list[KnownBug]:
+    """Returns `FINDINGS` and the bugs that these plug-ins offer. Raises PluginError if an offer has the wrong type."""
+    bugs = list(FINDINGS)
+    for name, load in offers_to("known_bugs").items():
+        offered = load() if name in plugins else ()
+        if not (isinstance(offered, tuple) and all(isinstance(bug, KnownBug) for bug in offered)):
+            raise PluginError(f"the offer {name!r} to known_bugs must be a tuple of KnownBug.")
+        bugs += offered
+    return bugs
+
+
 def match(verdict: Verdict, timeline: Timeline) -> KnownBugMatch | None:
     """Returns the known bug that explains the worst violation of some guarantee, trying the worst first, or None.
 
     A run that did not fail can also match a bug that shows only in logged errors.
     """
-    tested = {("", verdict.run.get("system"))}
-    if timeline.run and timeline.run.lease:
-        tested = {(timeline.run.lease.store, library) for library in _libraries(timeline)}
-    of_system = [finding for finding in FINDINGS if (finding.store, finding.system) in tested]
+    of_system = [finding for finding in known_bugs(verdict.plugins) if finding.was_tested(verdict, timeline)]
     possible = [finding for finding in of_system if finding.affects(finding.version_in(timeline))]
     run = SignatureEvidence(verdict, timeline)
     worst_by_guarantee: dict[str, ViolationRecord] = {}
@@ -112,16 +126,6 @@ def match(verdict: Verdict, timeline: Timeline) -> KnownBugMatch | None:
     return next(
         (KnownBugMatch(finding, None) for finding in possible if finding.in_errors and finding.in_errors(run)), None
     )
-
-
-def _libraries(timeline: Timeline) -> dict[str, str]:
-    """Returns the releases of the candidates' libraries and of the lock service, by name.
-
-    Library names are normalized, because PyPI treats `-`, `_` and `.` alike.
-    """
-    libraries = timeline.run.libraries if timeline.run else {}
-    store = {f"{timeline.lease.store}-server": timeline.store_version} if timeline.lease else {}
-    return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()} | store
 
 
 def _numbers(version: str) -> tuple[int, ...]:
@@ -189,57 +193,5 @@ FINDINGS = (
         signatures.leads_after_stuck_handover,
         url="https://github.com/hashicorp/raft/issues/696",
     ),
-    KnownBug(
-        "kubernetes",
-        "The leader keeps working after its lease renewal is refused",
-        signatures.works_on_after_refusal,
-        ("36.0.3",),
-        "https://github.com/kubernetes-client/python/issues/1914",
-        store="kubernetes",
-        unless="your candidate keeps working after onstopped_leading",
-    ),
-    KnownBug(
-        "kubernetes",
-        "The Python Kubernetes client waits past its renew deadline",
-        signatures.waits_for_answer_past_deadline,
-        store="kubernetes",
-    ),
-    KnownBug(
-        "kazoo",
-        "A busy kazoo client does not notice a lost connection",
-        signatures.waits_for_answer_past_deadline,
-        store="zookeeper",
-        unless="your candidate keeps working while its connection is SUSPENDED",
-    ),
-    KnownBug(
-        "etcdctl",
-        "etcd gives a lock to a waiter whose lease has expired",
-        signatures.expired_waiter_wins,
-        ("3.5.0",),
-        "https://github.com/etcd-io/etcd/issues/11456",
-        store="etcd",
-    ),
-    KnownBug(
-        "kubernetes-asyncio",
-        "kubernetes_asyncio waits past its renew deadline",
-        signatures.waits_for_answer_past_deadline,
-        store="kubernetes",
-    ),
-    KnownBug(
-        "tooz",
-        "tooz renews an etcd lock that has expired",
-        signatures.renews_expired_lock,
-        store="etcd",
-        unless="your candidate ignores the result of the lock's heartbeat",
-    ),
-    KnownBug(
-        "etcd-server",
-        "An etcd leader whose fsync hangs revokes every lease",
-        signatures.overlaps_after_revocation,
-        ("3.4.31", "3.5.13"),
-        "https://github.com/etcd-io/etcd/issues/15247",
-        store="etcd",
-        in_errors=signatures.revokes_leases_after_hang,
-    ),
 )
-"""All known bugs. For each system, the worst comes first."""
+"""The known bugs of servers. For each system, the worst comes first."""

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.declarations.systems import SystemLoader, Unlisted
-from onethrone.plugin import Campaigning, Plugin
+from onethrone.plugin import Campaigning, Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
@@ -106,6 +107,12 @@ def _regression_tests() -> RegressionTests:
     return KubernetesTests()
 
 
+def _wording() -> VerdictWording:
+    from onethrone.plugins.kubernetes.report.verdict_wording import PodWording
+
+    return PodWording()
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -117,4 +124,5 @@ PLUGIN = Plugin(
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),
+    report=(Reporting(wording=_wording),),
 )

@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
-from onethrone.plugin import Campaigning, Plugin
+from onethrone.plugin import Campaigning, Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
@@ -84,16 +85,41 @@ def _bisect_subject() -> object:
     return CandidateLibrary()
 
 
+def _wording() -> VerdictWording:
+    from onethrone.plugins.leases.report.verdict_wording import LeaseWording
+
+    return LeaseWording()
+
+
+def _store_list() -> object:
+    from onethrone.harness.cli.list import ListTopic
+    from onethrone.plugins.leases.systems import stores
+
+    return ListTopic(
+        lambda: [{"name": name, "description": stores.describe(name)} for name in stores.names()],
+        "Choose one with --store NAME --candidate COMMAND. Any other system can also be the lock service.",
+    )
+
+
+def _known_bugs() -> object:
+    from onethrone.plugins.leases.known_bugs import LIBRARY_BUGS
+
+    return LIBRARY_BUGS
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
     campaigns=(Campaigning(series=_series_rules, counting=_campaign_counting),),
     extends=(
+        "known_bugs",
         "bisect",
         "failover_times",
         "dask",
     ),
     offers=(
+        Offer("onethrone list", "stores", _store_list),
+        Offer("known_bugs", "leases", _known_bugs),
         Offer("onethrone system", "leases", _file_kind),
         Offer("onethrone.systems", "CandidateReport", _op_report),
         Offer("bisect", "lease", _bisect_subject),
@@ -115,4 +141,5 @@ PLUGIN = Plugin(
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),
+    report=(Reporting(wording=_wording),),
 )

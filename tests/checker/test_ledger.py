@@ -29,7 +29,7 @@ STALLED = RECORDED / "stalled-consumer.jsonl.gz"
 def test_losses_that_only_coincide_with_the_clusters_are_not_accepted_with_them(fail_on: str, accept: str) -> None:
     verdict = check(SWALLOWED, policy=WarningPolicy((fail_on,), (accept, "two-primaries")))
     assert [counts.lost_by for counts in verdict.writes] == [{"cluster": 363}, {"unknown": 8}]
-    assert [violation.application for violation in verdict.violations] == ["swallow"]
+    assert [violation.service for violation in verdict.violations] == ["swallow"]
     assert "Cause unknown" in verdict.violations[0].message
     # The client only seemed to work again after 1.0 s. The cluster needed longer.
     assert "recovered in" not in verdict.summary
@@ -38,7 +38,7 @@ def test_losses_that_only_coincide_with_the_clusters_are_not_accepted_with_them(
 @pytest.mark.slow
 def test_fail_on_lost_write_covers_the_writes_of_an_application() -> None:
     for fail_on, failing in [((), {"queue"}), (("lost-write",), {"queue", "graphql"})]:
-        assert {one.application for one in check(ON_ETCD, policy=WarningPolicy(fail_on)).violations} == failing
+        assert {one.service for one in check(ON_ETCD, policy=WarningPolicy(fail_on)).violations} == failing
 
 
 @pytest.mark.slow
@@ -48,7 +48,7 @@ def test_a_loss_has_one_count_and_its_first_and_last_time(path: Path, name: str)
     listed = {value for first, last in final.value["values"] for value in range(first, last + 1)}
     lost = [op for op in writes if op.value not in listed]
     verdict = check(path, policy=WarningPolicy())
-    (finding,) = (one for one in verdict.findings if (one.application, one.code) == (name, "lost-write"))
+    (finding,) = (one for one in verdict.findings if (one.service, one.code) == (name, "lost-write"))
     assert f"from {lost[0].time / 1e9:.1f} s to {lost[-1].time / 1e9:.1f} s" in finding.message
     text = " ".join(f"{conclusion(path, verdict)} {finding.message}".split())
     assert set(re.findall(rf"(\d+) of {len(writes)} acknowledged", text)) == {str(len(lost))}

@@ -49,7 +49,7 @@ class Bug:
 
 def resembles(title: str) -> Symptom:
     """The rule by which reports recognize a finding.  Unlike that of its row, it does not assume the row's schedule."""
-    (finding,) = (finding for finding in findings.FINDINGS if title in finding.title)
+    (finding,) = (finding for finding in findings.known_bugs(["leases"]) if title in finding.title)
 
     def shows(run: Run) -> bool:
         assert finding.explains is not None

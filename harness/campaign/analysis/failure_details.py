@@ -28,8 +28,9 @@ from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.plan import keys
 from onethrone.harness.report import next_steps as steps
+from onethrone.harness.report.advisors import KnownFinding
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explanation_of
-from onethrone.harness.report.next_steps import KnownFinding, NextStep
+from onethrone.harness.report.wording import NextStep
 from onethrone.harness.reproduce.shrink_on_hosts.extension import (
     regression_tests,
 )

@@ -30,7 +30,7 @@ from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.plan import warning_policy
-from onethrone.harness.report.next_steps import KnownFinding
+from onethrone.harness.report.advisors import KnownFinding
 from onethrone.harness.results.folder import resolve
 
 

@@ -98,7 +98,7 @@ def failure_of(verdict: Verdict, target: Target, bug: str, seed: int) -> Failure
     first = verdict.violations[0]
     also = sorted({violation.guarantee for violation in verdict.violations} - {first.guarantee})
     is_expected = target.expect == VIOLATION
-    signature = Signature(first.guarantee, first.code, target.system_name, bug, is_expected, first.application)
+    signature = Signature(first.guarantee, first.code, target.system_name, bug, is_expected, first.service)
     texts, codes = [impact.text for impact in verdict.impact], [impact.code for impact in verdict.impact]
     at_s = round(first.time / 1e9, 3)
     return Failure(signature, first.message, seed, at_s, also, impact=texts, codes=codes, words=verdict.words)

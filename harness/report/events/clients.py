@@ -28,7 +28,7 @@ REPEATS_MIN = 3
 
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
     """Yields the first and the last write that a final read lacks, and the clients' most common error."""
-    if finding.application:
+    if finding.service:
         return
     proof = evidence.proof(finding)
     # A write that was never acknowledged is in no proof, but shows when the trouble began.

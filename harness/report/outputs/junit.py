@@ -26,6 +26,9 @@ from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.next_steps import make_briefing
 from onethrone.harness.report.outputs.markdown import status_of
+from onethrone.harness.report.wording import (
+    narrative_of,
+)
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import report_path, rerun_command
@@ -94,13 +97,13 @@ def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> Non
 
 
 def _explanation(path: Path, verdict: Verdict, incidents: IncidentHooks) -> str:
-    """Returns what happened in a run that has findings or was imported, or "" for any other run.
+    """Returns what happened in a run that has findings or a `Narrative`, or "" for any other run.
 
     If building the text fails, this prints a warning and returns "".
     """
     with warn_on_error(f"{path}: cannot explain what happened"):
-        if incident := incidents.describe_imported_run(path, verdict):
-            return f"\n{incident}"
+        if narrative := narrative_of(path, verdict):
+            return f"\n{narrative.text(is_verbose=True)}"
         return f"\n{make_briefing(path, verdict)}\n" if verdict.findings else ""
     return ""
 

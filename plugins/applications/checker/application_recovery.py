@@ -149,7 +149,7 @@ def _add_missed_deadline(
         f"{_describe_error(answered, 'it got') or '; its requests hung'}. {blame.evidence}"
     )
     finding = _new_finding(findings, kind, message, _proof(requests), wait.overdue_at, (outage.since, until))
-    finding.application, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
+    finding.service, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
     finding.numbers |= numbers
     finding.gap = wait.record()
     finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
@@ -201,7 +201,7 @@ def _check_exits(table: Table, findings: Findings, application: TestedApplicatio
         message += _describe_last_line(final_exit)
         span = (final_exit.time, until)
         finding = _new_finding(findings, EXITED, message, [final_exit.index], final_exit.time, span)
-        finding.application, finding.advice = name, advice
+        finding.service, finding.advice = name, advice
         findings.append(finding, ["presence"])
     if covered := [op for op in rules.exits(table, application) if op is not final_exit and op.time > working_since]:
         first = covered[0]
@@ -209,7 +209,7 @@ def _check_exits(table: Table, findings: Findings, application: TestedApplicatio
         if len(covered) > 1:
             message += f". It exited {plural(len(covered), 'time')} in all"
         finding = findings.new(RESTARTED, message, [first.index], [], first.time, exits=len(covered))
-        finding.application, finding.advice = name, advice
+        finding.service, finding.advice = name, advice
         findings.append(finding, ["presence"])
 
 
@@ -257,7 +257,7 @@ def _add_long_downtime(
         f"; the cluster's share was {_format(cluster_ns)}{_describe_error(requests, 'it got')}"
     )
     finding = _new_finding(findings, LONG_DOWNTIME, message, _proof(requests), wait.overdue_at, span)
-    finding.application, finding.gap = name, wait.record()
+    finding.service, finding.gap = name, wait.record()
     finding.numbers |= {"limit_s": limit_s, "cluster_s": seconds(cluster_ns)}
     if outage.is_over:
         finding.numbers["recovered_s"] = finding.numbers["duration_s"]
@@ -387,7 +387,7 @@ def _format(time_ns: int) -> str:
 
 def _outage_impact(of: Phrases) -> str:
     """Returns a sentence that says which application was down for how long, in the worst outage past its deadline."""
-    name, numbers, although = of.worst.application, of.worst.numbers, f"although the {of.words.leader} accepted writes"
+    name, numbers, although = of.worst.service, of.worst.numbers, f"although the {of.words.leader} accepted writes"
     if not name:
         # Next to the user's own applications, the automatic client must not be mistaken for one of them.
         client = "Onethrone's client of the proxy or Sentinels" if of.result.stats else "The application"
@@ -407,7 +407,7 @@ def _outage_impact(of: Phrases) -> str:
 def _restart_impact(of: Phrases) -> str:
     """Returns a sentence such as "api crashed 3 times and was restarted", for the most restarted application."""
     count = int(of.worst.numbers.get("exits", 1))
-    return f"{of.worst.application} crashed {'once' if count == 1 else plural(count, 'time')} and was restarted"
+    return f"{of.worst.service} crashed {'once' if count == 1 else plural(count, 'time')} and was restarted"
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -417,7 +417,7 @@ EXITED = ViolationType(
     requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
     severity="medium",
     title="the application exited and was not restarted",
-    impact=lambda of: f"{of.worst.application} exited and never recovered",
+    impact=lambda of: f"{of.worst.service} exited and never recovered",
     rank=19,
 )
 DID_NOT_RECONNECT = ViolationType(
@@ -438,7 +438,7 @@ LONG_DOWNTIME = ViolationType(
     severity="medium",
     title="the application was down for longer than max_downtime_s in a failover",
     impact=lambda of: (
-        f"{of.worst.application} was down for {of.duration} in one failover, "
+        f"{of.worst.service} was down for {of.duration} in one failover, "
         f"and its limit is {format_duration(of.worst.numbers.get('limit_s', 0))}"
     ),
     rank=20,
@@ -467,6 +467,12 @@ RESTARTED = ViolationType(
     extent=by_number("exits"),
 )
 
+
+def _condition(finding: ViolationRecord) -> str | None:
+    state = "partly down" if "failed_percent" in finding.numbers else "down"
+    return f"{finding.service} is {state}" if finding.service else None
+
+
 GUARANTEE = Guarantee(
     name="application-recovery",
     statement="Your application works again within a minute of the failover deadline, once the cluster accepts writes.",
@@ -480,4 +486,5 @@ GUARANTEE = Guarantee(
     is_about_cluster=False,
     per_group=False,
     condition="the application is down",
+    condition_of=_condition,
 )

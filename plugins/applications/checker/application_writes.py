@@ -106,7 +106,7 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Fi
     proof = [listed.answer, *(op for write in (lost[0], lost[-1]) for op in (write.request, write.answer))]
     opening = f"the final list of {name} is missing"
     finding = lost_writes.new_finding(findings, account, lost, opening, proof, lost[0].answer.time)
-    finding.application, finding.advice = name, _advice(table, account, listed)
+    finding.service, finding.advice = name, _advice(table, account, listed)
     finding.spans = _spans([Attempt(write.request, write.answer) for write in lost])
     finding.numbers |= {f"lost_by_{cause}": count for cause, count in lost_by.items()}
     finding.message += f". {_describe_causes(finding)}"
@@ -194,7 +194,7 @@ def _new_finding(
     acknowledged = application_ledger.account(table, name).counts.acknowledged
     numbers = {"writes": len(writes), "acknowledged": acknowledged, "first": writes[0].invoke.value}
     finding = findings.new(kind, message, [op.index for op in proof], [], _span(writes[0])[1], **numbers)
-    finding.application, finding.spans = name, _spans(writes)
+    finding.service, finding.spans = name, _spans(writes)
     return finding
 
 
@@ -219,7 +219,7 @@ def _count(of: Phrases) -> int:
 
 def _describe_loss(finding: ViolationRecord) -> str:
     """Describes an application's lost writes, and names who lost them only if that is proven for all of them."""
-    name, share = finding.application, lost_writes.share(finding)
+    name, share = finding.service, lost_writes.share(finding)
     if finding.causes == [APPLICATION]:
         return f"{name} lost {share}"
     if finding.causes == [ledger.CLUSTER]:
@@ -243,19 +243,21 @@ LOST_WRITE = replace(
 )
 DUPLICATE_WRITE = ViolationType(
     code="application-duplicate-write",
+    shown_as="duplicated",
     severity="critical",
     title="the application stored a write twice",
-    impact=lambda of: f"{of.worst.application} stored {plural(_count(of), 'write')} more than once",
+    impact=lambda of: f"{of.worst.service} stored {plural(_count(of), 'write')} more than once",
     states_count=True,
     rank=9,
     extent=by_number("writes"),
 )
 REFUSED_WRITE_APPLIED = ViolationType(
     code="application-refused-write-applied",
+    shown_as="refused but stored",
     levels=ALWAYS_WARNING,
     severity="high",
     title="the application stored a write that it had refused",
-    impact=lambda of: f"{of.worst.application} stored {plural(_count(of), 'write')} that it had reported as failed",
+    impact=lambda of: f"{of.worst.service} stored {plural(_count(of), 'write')} that it had reported as failed",
     states_count=True,
     extent=by_number("writes"),
 )

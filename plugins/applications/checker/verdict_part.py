@@ -16,6 +16,7 @@ class ApplicationVerdict(VerdictPart):
     """The key `applications` of `results.json`."""
 
     follows: ClassVar[str] = "policy_options"
+    has_own_subject: ClassVar[bool] = True
     is_brief: ClassVar[bool] = True
 
     applications: list[ApplicationSummary] = msgspec.field(default_factory=list)

@@ -31,12 +31,12 @@ LATE_LOG_NS = 60_000_000_000
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
     """Yields the events of an application's outage, or what it logged about the first write that a finding cites."""
     run = evidence.timeline.run
-    if run is None or finding.application not in run.applications:
+    if run is None or finding.service not in run.applications:
         return
     yield from _outage(evidence, finding)
     if finding.since is None:
         for write in [op for op in evidence.proof(finding) if op.f == APPLICATION_WRITE][:1]:
-            yield from islice(_mentions(evidence, run.applications[finding.application].host, write), 2)
+            yield from islice(_mentions(evidence, run.applications[finding.service].host, write), 2)
 
 
 def _mentions(evidence: RunEvidence, host: str, write: Op) -> Iterator[RunEvent]:
@@ -50,7 +50,7 @@ def _mentions(evidence: RunEvidence, host: str, write: Op) -> Iterator[RunEvent]
 
 def _outage(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
     """Yields the start, the most common error and the end of an outage. Yields nothing for other findings."""
-    name = finding.application
+    name = finding.service
     if finding.since is None or finding.until is None or "cluster_s" not in finding.numbers:
         return
     yield RunEvent(finding.since, f"the outage of {name} begins", "outage")
@@ -70,7 +70,7 @@ def worst_outage(verdict: Verdict) -> ViolationRecord | None:
     shares = downtime_text.describe_shares(worst, name, verdict.cluster_under_test)
     error = f". Its most common error was {in_quotes(worst.error)}" if worst.error else ""
     record = outage_record(f"{downtime_text.describe_outage(worst, name)}: {shares}{error}", worst.since, worst.until)
-    record.application = name
+    record.service = name
     record.numbers = {"cluster_s": downtime_text.shares_ns(worst)[0] / 1e9}
     if worst.is_over:
         record.numbers["recovered_s"] = (worst.until - worst.since) / 1e9

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.changes.table import ChangeTable
-from onethrone.harness.report.next_steps import steps_after_import
 from onethrone.harness.report.outputs.markdown import fenced, text
 from onethrone.plugins.incidents.report import terminal_text
+from onethrone.plugins.incidents.report.next_steps import steps_after_import
 from onethrone.plugins.incidents.report.view import IncidentView
 from onethrone.plugins.incidents.report.wall_clock import WallClock
 

@@ -9,11 +9,11 @@ from onethrone.checker.history import read
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.formatting import thousands, truncate, visible
-from onethrone.harness.report.next_steps import steps_after_import
 from onethrone.harness.results.rerun import report_path
 from onethrone.harness.util.terminal.printing import colored, with_rows
 from onethrone.plugins.incidents.analysis.causes import ROOTS, origin_of, reason_in
 from onethrone.plugins.incidents.analysis.summary_file import Clue, Incident, LeaderGap
+from onethrone.plugins.incidents.report.next_steps import steps_after_import
 from onethrone.plugins.incidents.report.view import IncidentView, incident_view
 from onethrone.plugins.incidents.report.wording import QUOTE_MAX, gap_length, notable_gap
 

@@ -432,6 +432,8 @@ def _describe_slow_pace(summary: GuaranteeSummary) -> str:
 
 OVERLAP = ViolationType(
     code="overlap",
+    shown_as="split",
+    why_harmless="Two leaders that no lease can prevent. Harmless if the protected resource checks the fencing tokens.",
     severity="critical",
     title="two candidates were leader at the same time",
     impact=lambda phrases: _impact(phrases.worst) + _because(phrases.worst),

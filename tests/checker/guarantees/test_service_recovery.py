@@ -17,7 +17,7 @@ UNHEALTHY, STAYED_DOWN = "service-unhealthy", "service-stayed-down"
 def findings(builder: HistoryBuilder, folder: Path) -> list[tuple[str, str]]:
     verdict = ended(builder).check(folder)
     found = [one for one in [*verdict.findings, *verdict.noted] if one.guarantee == "service-recovery"]
-    assert all(one.application == "api" for one in found)
+    assert all(one.service == "api" for one in found)
     return [(one.code, one.level) for one in found]
 
 

@@ -134,7 +134,7 @@ def test_the_failures_of_different_applications_are_different_failures(
 ) -> None:
     verdict, runs = check(HISTORIES / "bad-acknowledged-value-lost.jsonl"), []
     for name in applications:
-        verdict.violations[0].application = name
+        verdict.violations[0].service = name
         runs.append(outcomes.failure_of(verdict, Target(), "", 1))
     assert len(results.read(fake_campaign(tmp_path / "nightly", *runs)).verdict.failures) == failures
 

@@ -17,12 +17,13 @@ from onethrone.checker.history.custom import FIRST_PROCESS
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli.commands import onethrone
-from onethrone.harness.report.next_steps import KnownFinding, known_finding, make_briefing, next_steps
+from onethrone.harness.report.advisors import KnownFinding
+from onethrone.harness.report.next_steps import known_finding, make_briefing, next_steps
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.bisect.versions import select_releases
-from onethrone.plugins.known_bugs.findings import FINDINGS
+from onethrone.plugins.known_bugs.findings import known_bugs
 from tests.checker.history_builder import good
 from tests.support.paths import HISTORIES, RECORDED, ROOT
 
@@ -114,8 +115,8 @@ def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -
 def test_the_findings_are_those_of_the_docs_with_their_fixes() -> None:
     sections = dict(re.findall(r"^## (.*)\n((?:(?!## ).*\n)*)", (ROOT / "docs/findings.md").read_text(), re.MULTILINE))
     others = {"Other findings", "Replayed incidents", "Attempts that failed", "Overlaps that are not bugs"}
-    assert set(sections) - others == {finding.title for finding in FINDINGS}
-    for finding in FINDINGS:
+    assert set(sections) - others == {finding.title for finding in known_bugs(["leases"])}
+    for finding in known_bugs(["leases"]):
         assert all(fact in sections[finding.title] for fact in (*finding.fixed_in, finding.url))
         assert f"({finding.page.removeprefix('docs/findings.md')})" in (ROOT / "docs/findings.md").read_text()
 

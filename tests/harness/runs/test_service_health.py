@@ -50,7 +50,7 @@ def test_services_that_do_not_recover_are_reported_with_their_own_errors(tmp_pat
     assert "looks like your application" in result.stderr, result.stderr
     run = latest_run(tmp_path)
     verdict = check(run)
-    found = {warning.application: warning.code for warning in verdict.warnings if warning.application}
+    found = {warning.service: warning.code for warning in verdict.warnings if warning.service}
     assert found == {"stuck": "service-unhealthy", "crash": "service-stayed-down"}, result.stdout
     explanation = str(explanation_of(read(run), verdict, "service-recovery"))
     assert "etcd1 is killed" in explanation

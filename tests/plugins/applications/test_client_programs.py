@@ -93,7 +93,7 @@ def test_a_client_that_asks_the_sentinels_only_once_fails_and_one_that_asks_agai
     kill = '{ type = "kill", targets = "leader", at = "5s", for = "20s" }'
     code, _ = run("redis-sentinel", kill, stuck=client, correct=client)
     assert code == 1
-    assert {violation.application for violation in check(latest_run(Path("results"))).violations} == {"stuck"}
+    assert {violation.service for violation in check(latest_run(Path("results"))).violations} == {"stuck"}
 
 
 @pytest.mark.skipif(not shutil.which("node", path="/usr/bin:/usr/local/bin"), reason="needs a system-wide Node.js")

@@ -115,7 +115,7 @@ def test_a_missed_deadline_fails_the_run_only_if_nothing_excuses_it(
     verdict = checked(builder, down_until(back_s), tmp_path)
     assert summary(verdict) == expected
     for finding in verdict.findings:
-        assert (finding.application, finding.since) == ("api", FAULT_S * 10**9)
+        assert (finding.service, finding.since) == ("api", FAULT_S * 10**9)
         assert advice in finding.advice
         assert "'HTTP 500'" in finding.message
         assert "api is responsible" in finding.message
@@ -239,7 +239,7 @@ def test_the_automatic_client_shows_whether_the_proxy_is_stuck(
         is_down = second >= FAULT_S and (is_proxy_stuck or second < PROMOTED_S)
         builder.add(9, "invoke", "create", 1000 + second, at=second + 0.5, via="lb:5000")
         builder.add(9, "fail" if is_down else "ok", "create", 1000 + second, at=second + 0.6, via="lb:5000")
-    (finding,) = (one for one in checked(builder, down_until(NEVER), tmp_path).violations if one.application)
+    (finding,) = (one for one in checked(builder, down_until(NEVER), tmp_path).violations if one.service)
     assert evidence in finding.message
     assert ("application_responsible" in finding.numbers, "lb:5000" in finding.advice) == (
         not is_proxy_stuck,

@@ -1,0 +1,140 @@
+"""How a plug-in presents its share of a verdict: rows in the terminal, key figures, and advice.
+
+    class QueueWording(VerdictWording):
+        def rows(self, verdict):
+            return [TerminalRow("Queue", ["at most 12 messages waited"])]
+
+A plug-in declares it as `Reporting.wording`. It is asked about each verdict whose run used the plug-in.
+"""
+
+from __future__ import annotations
+
+import shlex
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import ClassVar, NamedTuple, Protocol
+
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.verdict import Verdict
+from onethrone.extension import ExtensionPoint, Loader
+from onethrone.harness.results.timeline.timeline import Timeline
+
+
+class TerminalRow(NamedTuple):
+    """A labeled row under the headline in the terminal. It is left out if it has no lines."""
+
+    label: str
+    lines: Sequence[str]
+    before: str = "Tested"
+    """The label of the core's row that follows it (`harness.report.conclusion`)."""
+
+
+class KeyFigure(NamedTuple):
+    """One number with its label."""
+
+    value: str
+    label: str
+    note: str = ""
+    link: str = ""
+    """The HTML ID of the section that has the details, unless the figure has a `span`."""
+    span: tuple[int, int] | None = None
+    """The period that a click on the figure shows on the timeline, in nanoseconds."""
+    level: str = ""
+    """The level of the finding that the figure measures, or "" if it is only a statistic."""
+
+
+class NextStep(NamedTuple):
+    """A shell command, and what it is for."""
+
+    label: str
+    command: str
+
+    @classmethod
+    def of(cls, label: str, *arguments: str) -> NextStep:
+        """Returns a step whose command is `onethrone` with these arguments, quoted for the shell."""
+        return cls(label, shlex.join(["onethrone", *arguments]))
+
+
+class ReleaseOption(NamedTuple):
+    """The option of `onethrone run` that selects another release of what a run tested, such as `--system etcd@`."""
+
+    flag: str
+    prefix: str
+
+
+class Narrative(ABC):
+    """Replaces the usual conclusion, for a history in which what happened matters more than the verdict."""
+
+    @abstractmethod
+    def text(self, *, is_verbose: bool) -> str:
+        """Returns the output of `onethrone check`. JUnit files quote the verbose form."""
+
+    @abstractmethod
+    def json_keys(self) -> Mapping[str, object]:
+        """Returns further keys for `onethrone check --json`."""
+
+    @abstractmethod
+    def next_steps(self) -> list[NextStep]:
+        """Returns at least one command to suggest, the most useful first."""
+
+
+class VerdictWording:
+    """A plug-in's additions to the text about a verdict. Everything is optional."""
+
+    explanations: ClassVar[Mapping[str, tuple[str, str]]] = {}
+    """The title and the advice for each code of its inconclusive reasons. They take precedence over the core's."""
+
+    def rows(self, verdict: Verdict) -> Iterable[TerminalRow]:
+        """Returns its own rows for the terminal."""
+        return ()
+
+    def further_impact(self, verdict: Verdict) -> Iterable[str]:
+        """Returns sentences for the row "Also", on harm that is neither a violation nor a warning."""
+        return ()
+
+    def tested(self, verdict: Verdict) -> Iterable[str]:
+        """Returns phrases for the row "Tested", which follow the number of failovers."""
+        return ()
+
+    def untested(self, verdict: Verdict) -> Iterable[tuple[int, str]]:
+        """Returns (rank, phrase) for what the run did not test. The row "Not tested" shows the lowest rank.
+
+        The core's ranks are 10 for failover, 20 for the main guarantees and lost writes, 30 for other guarantees, and
+        40 for scenarios.
+        """
+        return ()
+
+    def figures(self, verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterable[tuple[int, KeyFigure]]:
+        """Returns (rank, figure) for the top of the report, given all proven `findings`, worst first.
+
+        The core's ranks are 10 for lost writes, 20 for split brain, 30 for outages, and 40 for the failovers.
+        """
+        return ()
+
+    def release_option(self, timeline: Timeline, usual: ReleaseOption | None) -> ReleaseOption | None:
+        """Returns how to repeat the run with another release, or None if that is impossible."""
+        return usual
+
+    def narrative(self, path: Path, verdict: Verdict) -> Narrative | None:
+        """Returns what to say about a run's folder or history instead of the usual conclusion, or None."""
+        return None
+
+
+class _HasWording(Protocol):
+    @property
+    def wording(self) -> Loader[VerdictWording] | None:
+        """The field of `onethrone.plugin.Reporting`, which the core cannot import."""
+
+
+_REPORT: ExtensionPoint[_HasWording] = ExtensionPoint("report")
+
+
+def wordings_of(verdict: Verdict) -> list[VerdictWording]:
+    """Loads the wording of each plug-in that a run used."""
+    return [one.wording() for one in _REPORT.of(verdict.plugins) if one.wording]
+
+
+def narrative_of(path: Path, verdict: Verdict) -> Narrative | None:
+    """Returns the text with which a plug-in replaces the usual conclusion, or None if none does."""
+    return next(filter(None, (wording.narrative(path, verdict) for wording in wordings_of(verdict))), None)

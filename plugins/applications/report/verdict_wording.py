@@ -1,0 +1,114 @@
+"""What the terminal and the report's key figures say about the user's applications."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.figures import loss_figure, other_writers
+from onethrone.harness.report.formatting import duration, visible
+from onethrone.harness.report.violations import mark_of
+from onethrone.harness.report.wording import (
+    KeyFigure,
+    TerminalRow,
+    VerdictWording,
+)
+from onethrone.nemesis.generator import CLIENT_BASIC
+from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.applications.checker.downtime import ApplicationSummary
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
+
+_EXPLANATIONS = {
+    "no-application-writes": (
+        "The application's client never wrote successfully, so its failover was not tested.",
+        "Check its address (`via`), its credentials and the proxy's configuration. "
+        "The report lists its errors under Clients.",
+    ),
+    "incomplete-list": (
+        "The application listed only some of its values, so lost writes were not counted.",
+        "Raise the limit in the `list` request, or set `next_page`.",
+    ),
+}
+
+
+class ApplicationWording(VerdictWording):
+    """Puts the downtime and the writes of the applications ahead of the cluster's."""
+
+    explanations = _EXPLANATIONS
+
+    def rows(self, verdict: Verdict) -> list[TerminalRow]:
+        """Returns the notable outages and the requests of each application, whatever the verdict."""
+        summaries, cluster = summaries_of(verdict), verdict.cluster_under_test
+        downtime = [clause for one in summaries for clause in downtime_text.describe_downtime(one, cluster)]
+        requests = [downtime_text.describe_requests(one) for one in summaries]
+        return [TerminalRow("Downtime", downtime, before="Outage"), TerminalRow("Requests", requests, before="Outage")]
+
+    def untested(self, verdict: Verdict) -> list[tuple[int, str]]:
+        """Names the scenarios for clients that the run did not cover."""
+        # Most stacks rule out some scenario for clients, so that alone must not hide more important gaps.
+        rank = 15 if any(one.name in verdict.missed_scenarios for one in CLIENT_BASIC) else 35
+        return [(rank, phrase) for phrase in _untested_client_scenarios(verdict)]
+
+    def figures(self, verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[tuple[int, KeyFigure]]:
+        """Yields the applications' downtime, and their lost and duplicated writes, even if there are none."""
+        yield from ((1, figure) for figure in _downtime(verdict, findings))
+        for counts in other_writers(verdict):
+            label = f"writes to {visible(counts.writer)} lost"
+            yield 5, loss_figure(verdict, counts, findings, label)._replace(link="applications")
+        if duplicates := _duplicates(verdict, findings):
+            yield 15, duplicates
+
+
+def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
+    """Yields one phrase that names the scenarios for clients that missed their target or did not run, if any."""
+    reaches = {one.name: verdict.scenarios[one.name] for one in CLIENT_BASIC if one.name in verdict.scenarios}
+    groups = {
+        "missed the target": [name for name, reach in reaches.items() if reach.tried and not reach.reached],
+        "did not run": [name for name, reach in reaches.items() if not (reach.tried or reach.impossible)],
+        "not possible here": [name for name, reach in reaches.items() if reach.impossible],
+    }
+    if phrases := [f"{', '.join(names)} ({why})" for why, names in groups.items() if names]:
+        yield "; ".join(phrases)
+
+
+def _downtime(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[KeyFigure]:
+    """Yields figures for the applications' downtime in the worst failover, and in a longer outage without a failover.
+
+    If all applications worked without an outage, one figure says so. `findings` give each figure its level.
+    """
+    owners = {outage: application.name for application in summaries_of(verdict) for outage in application.outages}
+    for outage in downtime_text.notable_outages(list(owners)):
+        name, span = visible(owners[outage]), (outage.since, outage.until)
+        label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
+        cluster_ns, own_ns = downtime_text.shares_ns(outage)
+        note = f"the cluster took {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
+        if not own_ns:  # the cluster's own outage may have gone on
+            note = "the cluster was unavailable too"
+        elif outage.failed_share < 1:
+            note += f", then {outage.failed_share:.0%} of the requests failed"
+        waits = (one for one in findings if one.service == owners[outage] and one.since is not None)
+        level = next((one.level for one in waits if span[0] <= one.time <= span[1]), "")
+        yield KeyFigure(downtime_text.length(outage), label, note, span=span, level=level)
+    if summaries_of(verdict) and not owners and all(application.succeeded for application in summaries_of(verdict)):
+        yield KeyFigure(downtime_text.NO_OUTAGE, f"downtime of {_name(summaries_of(verdict))}", link="applications")
+
+
+def _duplicates(verdict: Verdict, findings: Sequence[ViolationRecord]) -> KeyFigure | None:
+    """Returns the figure for the applications' duplicated writes, or None if they were not counted."""
+    if not (counted := _counted(verdict)):
+        return None
+    duplicated = sum(application.duplicated or 0 for application in counted)
+    figure = KeyFigure(f"{duplicated:,}", f"writes to {_name(counted)} duplicated", link="applications")
+    worst = next((finding for finding in findings if mark_of(finding) == "duplicated" and finding.spans), None)
+    return figure._replace(span=worst.spans[0], level=worst.level) if worst else figure
+
+
+def _counted(verdict: Verdict) -> list[ApplicationSummary]:
+    """Returns the applications whose lost and duplicate writes were counted."""
+    return [application for application in summaries_of(verdict) if application.lost is not None]
+
+
+def _name(applications: Sequence[ApplicationSummary]) -> str:
+    """Returns the name of a single application, or a phrase such as "3 applications"."""
+    return visible(applications[0].name) if len(applications) == 1 else f"{len(applications)} applications"
