@@ -25,10 +25,14 @@ A provisioner turns a string such as "cloud:5" into hosts that OpenSSH can reach
 
     PROVISIONER = Cloud()
 
-Then register the instance in your package's `pyproject.toml`, under the name of its scheme:
+Then declare the instance in your plug-in, under the name of its scheme:
 
-    [project.entry-points."onethrone.hosts"]
-    cloud = "my_package.hosts:PROVISIONER"
+    def _provisioner():
+        from my_package.hosts import PROVISIONER
+
+        return PROVISIONER
+
+    PLUGIN = Plugin(name="cloud", summary="Creates cloud machines.", hosts=(Named("cloud", _provisioner),))
 
 Raise `UsageError` for problems that the user can fix, and `HarnessError` for unexpected failures. See
 `docs/plug-ins.md` for details.

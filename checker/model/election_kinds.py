@@ -24,6 +24,7 @@ class ElectionKind:
         failover_guarantee: The guarantee that checks failovers. Its statistics have their number, as "failovers".
         host: The noun for any host of a run, which need not be a server.
         contender: The noun for a host that may become the leader.
+        servers_noun: The noun for all servers together.
         server_title: What to call the leader of the servers. `{leader}` stands for the system's own word.
         evidence: The noun for what shows that there is a leader, as in "waiting for a first leader".
         changes: The plural noun for leader changes.
@@ -38,6 +39,7 @@ class ElectionKind:
     failover_guarantee: str
     host: str
     contender: str
+    servers_noun: str
     server_title: str
     evidence: str
     changes: str
@@ -52,6 +54,7 @@ AMONG_SERVERS = ElectionKind(
     failover_guarantee="convergence",
     host="server",
     contender="server",
+    servers_noun="cluster",
     server_title="{leader}",
     evidence="leader",
     changes="elections",

@@ -20,8 +20,9 @@ import click
 
 from onethrone.checker.text import synonyms
 from onethrone.declarations.commands import HelpSection, Subcommand
-from onethrone.extension import ExtensionPoint, PluginError
+from onethrone.extension import PluginError
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
+from onethrone.harness.cli.extensible import commands_under
 from onethrone.harness.results.folder import folder_of_error
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.process.exit_codes import HARNESS_FAILED, INTERRUPTED, PASSED, WRONG_INPUT
@@ -57,8 +58,6 @@ _SECTIONS: dict[HelpSection, dict[str, str]] = {
 }
 """The core's commands, as --help lists them. Each is defined in the module of its name in this package."""
 
-COMMANDS: ExtensionPoint[Subcommand] = ExtensionPoint("commands")
-
 
 def subcommands() -> dict[str, Subcommand]:
     """Returns the commands of the core and of all plug-ins by name. A plug-in cannot replace one of the core's."""
@@ -67,7 +66,7 @@ def subcommands() -> dict[str, Subcommand]:
         for title, section in _SECTIONS.items()
         for name, summary in section.items()
     }
-    for _, command in COMMANDS.installed():
+    for command in commands_under(""):
         found.setdefault(command.name, command)
     return {name: command for title in _SECTIONS for name, command in found.items() if command.section == title}
 

@@ -1,18 +1,15 @@
-"""`onethrone hosts images`: the images behind `--hosts containers:5`, `--hosts vms:3` and our Kubernetes pods."""
+"""`onethrone hosts images`: the images behind `--hosts containers:5` and `--hosts vms:3`."""
 
 from __future__ import annotations
 
 import json
-import shlex
-from pathlib import Path
 
 import click
 
 from onethrone.harness import UsageError
+from onethrone.harness.cli.extensible import add_plugin_commands
 from onethrone.harness.cli.options import JSON
 from onethrone.harness.hosts.provision.images import HostImage, Recipe, built_images
-from onethrone.plugins.kubernetes.cluster import agent_image
-from onethrone.plugins.kubernetes.plan.schema import DEFAULT_IMAGE
 
 
 @click.group(short_help="Build, list and remove images for containers and VMs.")
@@ -28,8 +25,6 @@ def images() -> None:
       onethrone hosts images build bookworm+zookeeper
       # Build the image for --hosts vms:3
       onethrone hosts images build --vm
-      # Build the image for Onethrone's pods on Kubernetes
-      onethrone hosts images kubernetes
 
     A run on containers or virtual machines builds its image automatically if it is missing.
     """
@@ -52,40 +47,6 @@ def build(recipe: str, boots: bool, as_json: bool) -> None:
     _show([HostImage(Recipe.parse(recipe, boots=boots).folder())], as_json)
 
 
-@images.command()
-@click.argument("recipe", default="", metavar="[RELEASE+PACKAGE]")
-@click.option(
-    "--out",
-    "output",
-    type=click.Path(dir_okay=False, path_type=Path),
-    default="onethrone-agent.tar",
-    show_default=True,
-    help="The image archive to write.",
-)
-@click.option("--containerfile", is_flag=True, help="Only print a Containerfile, to build the image with Docker.")
-def kubernetes(recipe: str, output: Path, containerfile: bool) -> None:
-    """Build the image for Onethrone's pods on Kubernetes.
-
-    \b
-    Example:
-      # Build the image, and print how to load it into your cluster
-      onethrone hosts images kubernetes
-
-    Add Debian packages, as in +python3-psycopg2, if a command in your plan needs them.
-    """
-    if containerfile:
-        click.echo(agent_image.containerfile(Recipe.parse(recipe)))
-        return
-    agent_image.write_archive(output, Recipe.parse(recipe))
-    archive = shlex.quote(str(output))
-    click.echo(f"Wrote {DEFAULT_IMAGE} to {output} ({output.stat().st_size / 1e6:.0f} MB). Load it into your cluster:")
-    click.echo(f"  kind load image-archive {archive} --name CLUSTER")
-    click.echo(f"  k3d image import {archive} --cluster CLUSTER")
-    click.echo(f"  minikube image load {archive}")
-    click.echo("For any other cluster, push it to your registry and set `image` in the plan's [kubernetes] table:")
-    click.echo(f"  skopeo copy docker-archive:{archive} docker://REGISTRY/onethrone-agent:1")
-
-
 @images.command(name="list")
 @JSON
 def list_(as_json: bool) -> None:
@@ -106,6 +67,9 @@ def remove(name: str) -> None:
     for image in selected:
         image.remove()
         click.echo(f"removed {image.path.name}")
+
+
+add_plugin_commands(images, "hosts images")
 
 
 def _show(selected: list[HostImage], as_json: bool) -> None:

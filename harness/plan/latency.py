@@ -56,6 +56,11 @@ def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
         )
 
 
+def allowance_s(plan: NemesisPlan) -> float:
+    """Returns the seconds by which the plan's latency extends a deadline."""
+    return TRIPS * _longest_s(plan)
+
+
 def with_latency(run: dict[str, Any], plan: NemesisPlan, own_deadlines: Collection[str]) -> dict[str, Any]:
     """Returns the value of the `run` op with the latency recorded, and with deadlines and timeouts extended for it.
 
@@ -63,14 +68,12 @@ def with_latency(run: dict[str, Any], plan: NemesisPlan, own_deadlines: Collecti
     """
     if not plan.latency_s:
         return run
-    added_s = TRIPS * _longest_s(plan)
+    added_s = allowance_s(plan)
 
     def grown(deadlines: dict[str, Any], *names: str) -> dict[str, Any]:
         return deadlines | {name: round(deadlines[name] + added_s, 9) for name in names if name not in own_deadlines}
 
     run = run | {"latency": _params(plan), "bounds": grown(run["bounds"], "convergence_s", "stepping_down_s", "boot_s")}
-    if "lease" in run and not run["lease"].get("takeover_stated"):
-        run["lease"] = grown(run["lease"], "takeover_s")
     formulas = {"convergence": "convergence_s", "stepping-down": "stepping_down_s"}
     stated = [
         name for name, deadline in formulas.items() if deadline not in own_deadlines and name not in run["unjudged"]

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.extension import ExtensionPoint
-
-if TYPE_CHECKING:
-    from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, named_plugins
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,7 +47,7 @@ class PlatformTraits:
     default_fault_types: tuple[str, ...] | None = None
 
 
-TraitsReader: TypeAlias = "Callable[[Plan], PlatformTraits | None]"
+TraitsReader: TypeAlias = Callable[[Plan], PlatformTraits | None]
 
 _PLATFORMS: ExtensionPoint[PlatformLoaders[TraitsReader, object]] = ExtensionPoint("platforms")
 
@@ -57,7 +55,7 @@ _PLATFORMS: ExtensionPoint[PlatformLoaders[TraitsReader, object]] = ExtensionPoi
 def platform_traits(plan: Plan) -> PlatformTraits:
     """Returns the traits of the platform on which the plan runs."""
     # In reverse, so that a platform wins over the one that it builds on.
-    for loaders in reversed(_PLATFORMS.of(("attach", "kubernetes"))):
+    for loaders in reversed(_PLATFORMS.of(named_plugins(plan))):
         if traits := loaders.traits()(plan):
             return traits
     return PlatformTraits()

@@ -99,9 +99,9 @@ def client_timeout_s(plan: Plan) -> float:
 def with_allowance(run: dict[str, Any], plan: Plan) -> dict[str, Any]:
     """Returns the value of the `run` op with its failover deadline extended for delays that a speedup cannot shorten.
 
-    The allowance never extends the deadline beyond that at normal speed. A deadline that the user has set is unchanged.
+    The allowance never extends the deadline beyond that at normal speed.
     """
-    if plan.time.speedup == 1 or (plan.deadlines.convergence_s and "lease" not in run):
+    if plan.time.speedup == 1:
         return run
     deadline_s = run["bounds"]["convergence_s"]
     guarantees = system_of(plan.with_key(KEY, 1.0)).profile().guarantees

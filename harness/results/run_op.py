@@ -23,10 +23,6 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
 
 SCHEMA = 1
-LEASE_DEADLINE = "takeover_s"
-"""The history's key for the failover deadline of a lease test."""
-_ENFORCED_BY_DEADLINE = {"convergence_s": "convergence", LEASE_DEADLINE: "failover"}
-"""Maps the key of each failover deadline to the guarantee that the user enforces by setting it."""
 
 
 def client_guarantees() -> list[str]:
@@ -48,6 +44,7 @@ def run_value(
     *,
     simulated: bool = False,
     profile: Profile | None = None,
+    enforced: Iterable[str] = (),
 ) -> dict[str, Any]:
     """Builds the value of the `run` op.
 
@@ -55,6 +52,7 @@ def run_value(
         deadlines: Deadlines in seconds, by key, that override the system's own. A failover deadline is enforced even
             if the system declares none.
         profile: A profile to use instead of the system's own.
+        enforced: Guarantees to enforce even if the system does not.
 
     Raises:
         UsageError: A plug-in does not declare a required deadline, or defines terms that a report cannot use.
@@ -63,10 +61,9 @@ def run_value(
     overrides = {**profile.limits, **(deadlines or {})}
     timed_specs = _specs_by_deadline(profile)
     required = {guarantee for name, guarantee in LIMITS.items() if name in overrides and profile.replication}
-    required |= {guarantee for name, guarantee in _ENFORCED_BY_DEADLINE.items() if name in overrides}
-    lease = profile.lease
-    if lease and (stated_s := overrides.pop(LEASE_DEADLINE, None)):
-        lease = msgspec.structs.replace(lease, failover_deadline_s=stated_s, is_deadline_stated=True)
+    required.update(enforced)
+    if "convergence_s" in overrides:
+        required.add("convergence")
     reported = {
         spec.guarantee: spec.why
         for spec in profile.guarantees
@@ -119,9 +116,7 @@ def run_value(
         **({"durable_epochs": True} if profile.features.durable_epochs else {}),
         **({"survives_power_cut": True} if profile.features.survives_power_cut else {}),
         **({"automatic_handover": True} if profile.features.automatic_handover else {}),
-        **({"lease": msgspec.to_builtins(lease)} if lease else {}),
         **({"replication": _recorded_replication(profile.replication)} if profile.replication else {}),
-        **({"libraries": dict(profile.candidate_traits.libraries)} if profile.candidate_traits.libraries else {}),
         "unjudged": [guarantee for guarantee in reported if not catalog.is_opt_in(guarantee)],
         **({"claimed": enforced_opt_ins} if enforced_opt_ins else {}),
         "known_limits": msgspec.to_builtins(list(profile.known_limits)),
@@ -178,9 +173,9 @@ def _server_entry(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, 
 
 
 def _role(host: str, ensemble: Ensemble, profile: Profile) -> dict[str, Any]:
-    """Returns the fields of a host's `ensemble` entry that give its role, and the servers that a candidate uses."""
-    if host in profile.candidates:
-        return {"role": "candidate", "uses": list(profile.candidates[host])}
+    """Returns the fields of a host's `ensemble` entry that give its role."""
+    if host in profile.host_roles:
+        return {"role": profile.host_roles[host]}
     if host in ensemble.spares:
         return {"role": "spare"}
     is_learner = host in ensemble.observers or host in profile.roles.learners

@@ -52,17 +52,17 @@ class Endpoints:
             else:
                 problem = "does not publish or expose exactly one port"
             raise UsageError(f"the service {service.startup.name} {problem}", remedy="Pass port=.")
-        if host in self._profile.candidates:
+        if role := self._profile.host_roles.get(host):
+            servers = self._profile.election.servers_noun
             raise UsageError(
-                f"{host} runs a candidate, not the lock service",
-                remedy="Choose a host of the lock service, or pass port=.",
+                f"{host} runs a {role}, not the {servers}", remedy=f"Choose a host of the {servers}, or pass port=."
             )
         if not (port := self._system.server(host).client_port or self._profile.default_port):
             raise UsageError(f"{self._profile.name} does not declare a client port", remedy="Pass port=.")
         return port
 
     def connect_from(self, host: str, name: str, port: int, deadline_s: float) -> SocketLike:
-        """Connects from the host to a name that it resolves, such as a Kubernetes Service. Raises OperationFailed.
+        """Connects from the host to a name that only it may resolve. Raises OperationFailed.
 
         Raises HostError if the host itself cannot be reached.
         """
@@ -72,7 +72,7 @@ class Endpoints:
         except ConnectionRefused as error:
             raise OperationFailed(f"cannot connect to {name}:{port}: {str(error).rpartition(': ')[2]}") from None
         except DeadlinePassed:
-            # The timeout only counts against the application if our own host still answers.
+            # The timeout only counts against the other side if our own host still answers.
             with contextlib.suppress(ConnectionRefused):
                 remote.forward(LOOPBACK, port, deadline_s=1.0).close()
             raise OperationFailed(f"cannot connect to {name}:{port}: timed out") from None

@@ -19,7 +19,7 @@ from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.plan.hosts import host_spec, spec_with_spares
 from onethrone.harness.plan.platform import TraitsReader
-from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, plugins_of, system_of
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, named_plugins, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.activity import check_activities
@@ -136,7 +136,7 @@ PLATFORMS: ExtensionPoint[PlatformLoaders[TraitsReader, type[Platform]]] = Exten
 
 def platform_of(plan: Plan) -> Platform:
     """Returns the platform on which the plan runs. It is the one whose traits `platform_traits` returns."""
-    for loaders in reversed(PLATFORMS.of(plugins_of(plan))):
+    for loaders in reversed(PLATFORMS.of(named_plugins(plan))):
         if loaders.traits()(plan):
             return loaders.platform()(plan)
     return Platform(plan)

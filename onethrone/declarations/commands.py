@@ -23,9 +23,11 @@ class Subcommand(NamedTuple):
         summary: Its line in `onethrone --help`.
         section: The heading above that line. The core's commands come first in each section.
         load: Imports and returns the `click.Command`.
+        parent: The group that it belongs to, if not `onethrone` itself.
     """
 
     name: str
     summary: str
     section: HelpSection
     load: Loader[object]
+    parent: Literal["", "hosts images"] = ""

@@ -17,11 +17,12 @@ from onethrone.harness import HostError, UnusableHosts
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.cluster import ConnectedHosts
+from onethrone.harness.systems.script import Script
 from onethrone.harness.util import masking
 from onethrone.harness.util.process import signals
 from onethrone.plugins.attach import find_server_on_host, script_on_host
 from onethrone.plugins.attach.plan import AttachPlan
-from onethrone.plugins.attach.system import RunningServer, Script
+from onethrone.plugins.attach.system import RunningServer
 
 DEADLINE_S = 60.0
 SCRIPT_S = 30.0

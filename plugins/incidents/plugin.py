@@ -37,6 +37,12 @@ def _wording() -> VerdictWording:
     return IncidentWording()
 
 
+def _copy_summary() -> object:
+    from onethrone.plugins.incidents.analysis.summary_file import copy
+
+    return copy
+
+
 PLUGIN = Plugin(
     name="incidents",
     summary="Turns the logs of a real incident into a run.",
@@ -45,7 +51,10 @@ PLUGIN = Plugin(
             "import", "Analyze the logs of a real incident, and guess its faults.", "Reproduce a failure", _command
         ),
     ),
-    offers=(Offer("onethrone", "import_logs", _import_logs),),
+    offers=(
+        Offer("schedules", "incident.json", _copy_summary),
+        Offer("onethrone", "import_logs", _import_logs),
+    ),
     history=(_history,),
     report=(Reporting(wording=_wording),),
 )

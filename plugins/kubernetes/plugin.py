@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from onethrone.declarations.commands import Subcommand
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.declarations.systems import SystemLoader, Unlisted
@@ -113,6 +114,12 @@ def _wording() -> VerdictWording:
     return PodWording()
 
 
+def _image_command() -> object:
+    from onethrone.plugins.kubernetes.image_command import kubernetes
+
+    return kubernetes
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -125,4 +132,13 @@ PLUGIN = Plugin(
     checks=(_checks,),
     activities=(_activity,),
     report=(Reporting(wording=_wording),),
+    commands=(
+        Subcommand(
+            "kubernetes",
+            "Build the image for Onethrone's pods on Kubernetes.",
+            "Hosts and your shell",
+            _image_command,
+            parent="hosts images",
+        ),
+    ),
 )

@@ -18,7 +18,9 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from onethrone.extension import Named
 from onethrone.hosts import HarnessError, Hosts, HostSpec, MissingTool, RunningHosts, UsageError, parse_count
+from onethrone.plugin import Plugin
 
 PORT = 22022
 DEADLINE_S = 60.0
@@ -120,3 +122,4 @@ class ToyProvisioner:
 
 
 PROVISIONER = ToyProvisioner()
+PLUGIN = Plugin(name="toy", summary="Creates toy hosts.", hosts=(Named("toy", lambda: PROVISIONER),))

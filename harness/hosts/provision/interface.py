@@ -14,7 +14,7 @@ The rules:
 2.  Provisioned hosts end with the process that created them, even if it dies by SIGKILL. Only `persistent` hosts stay.
 3.  `down` may be called twice, and after everything that created the hosts was killed. Then it removes what is left.
 
-A new provisioner is one class. A package declares an instance of it as an entry point of the group `onethrone.hosts`,
+A new provisioner is one class. A plug-in declares an instance of it at the extension point `hosts`,
 under the name of its scheme. Plug-ins import these names from `onethrone.hosts` (`docs/plug-ins.md`).
 """
 

@@ -1,46 +1,61 @@
-"""Finds the provisioner for a string such as "lab:5": a built-in one, or one from a package's entry point.
+"""Finds the provisioner for a string such as "lab:5": a built-in one, or a plug-in's.
 
     parse("lab:5")                              a scheme and what it makes of the rest
     parse("n1,n2,n3", Path("ssh_config"))       names without a scheme: hosts that exist
 
-An entry point of the group `onethrone.hosts` has the name of a scheme, and is an instance of a `interface.Provisioner`:
-
-    [project.entry-points."onethrone.hosts"]
-    toy = "toy_hosts:PROVISIONER"
+A plug-in declares its own at the extension point `hosts` (`onethrone.hosts`).
 """
 
 from __future__ import annotations
 
 import contextlib
 import difflib
-import importlib
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from functools import cache
-from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 
+from onethrone.extension import ExtensionPoint, Loader, Named, PluginError, by_name
 from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, Provisioner, SupportsBuild, refuse_missing
 
-GROUP = "onethrone.hosts"
+HOSTS: ExtensionPoint[Named[Provisioner]] = ExtensionPoint("hosts")
 
 _REQUIRED = ("scheme", "parse", "missing_tools", "up", "down", "list")
 _EXISTING = "ssh"
-_BUILT_IN = {
-    "lab": "onethrone.harness.hosts.provision.lab:PROVISIONER",
-    "containers": "onethrone.harness.hosts.provision.containers:PROVISIONER",
-    "vms": "onethrone.harness.hosts.provision.vms:PROVISIONER",
-    _EXISTING: "onethrone.harness.hosts.provision.ssh_config:PROVISIONER",
-}
-"""The built-in provisioners. They are not entry points, so they work in a plain checkout and cannot be overridden."""
 
 
-@cache
+def _lab() -> Provisioner:
+    from onethrone.harness.hosts.provision.lab import PROVISIONER
+
+    return PROVISIONER
+
+
+def _containers() -> Provisioner:
+    from onethrone.harness.hosts.provision.containers import PROVISIONER
+
+    return PROVISIONER
+
+
+def _vms() -> Provisioner:
+    from onethrone.harness.hosts.provision.vms import PROVISIONER
+
+    return PROVISIONER
+
+
+def _ssh_config() -> Provisioner:
+    from onethrone.harness.hosts.provision.ssh_config import PROVISIONER
+
+    return PROVISIONER
+
+
+_BUILT_IN = {"lab": _lab, "containers": _containers, "vms": _vms, _EXISTING: _ssh_config}
+"""The built-in provisioners. No plug-in can replace them."""
+
+
 def schemes() -> tuple[str, ...]:
     """Returns the names of all known host types, with the built-in ones first."""
-    return tuple(dict.fromkeys([*_BUILT_IN, *(entry.name for entry in entry_points(group=GROUP))]))
+    return tuple(dict.fromkeys([*_BUILT_IN, *by_name(HOSTS)]))
 
 
 def is_local(spec: HostSpec) -> bool:
@@ -58,20 +73,14 @@ def can_lose_power(spec: HostSpec) -> bool:
     return spec.scheme == "vms"
 
 
-@cache
 def provisioner(scheme: str) -> Provisioner:
-    """Returns the cached provisioner for a host type. Raises UsageError if it is unknown or cannot be loaded."""
+    """Returns the provisioner for a host type. Raises UsageError if it is unknown or cannot be loaded."""
     if scheme in _BUILT_IN:
-        module, _, attribute = _BUILT_IN[scheme].partition(":")
-        ours: Provisioner = getattr(importlib.import_module(module), attribute)
-        return ours
-    entries = list(entry_points(group=GROUP, name=scheme))
-    if not entries:
+        return _BUILT_IN[scheme]()
+    declared = by_name(HOSTS)
+    if scheme not in declared:
         raise UsageError(f"unknown host type {scheme!r}{_suggest_scheme(scheme)}")
-    if len(entries) > 1:
-        targets = " and ".join(entry.value for entry in entries)
-        raise UsageError(f"more than one package provides {scheme} hosts: {targets}", remedy="Uninstall one of them.")
-    return _load(entries[0])
+    return _load(scheme, *declared[scheme])
 
 
 def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
@@ -139,23 +148,25 @@ def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool 
             provisioner(spec.scheme).down(hosts.directory)
 
 
-def _load(entry: EntryPoint) -> Provisioner:
-    """Loads a third-party provisioner from its entry point, and validates it. Raises UsageError."""
+def _load(scheme: str, plugin: str, load: Loader[Provisioner]) -> Provisioner:
+    """Loads a plug-in's provisioner, and validates it. Raises UsageError."""
     try:
-        loaded: Provisioner = entry.load()
+        loaded = load()
+    except PluginError as error:
+        raise UsageError(str(error)) from error
     except Exception as error:  # a package of somebody else's: whatever it raises is a reason why it cannot be used
         raise UsageError(
-            f"cannot load {entry.value}, which provides {entry.name} hosts: {describe_unexpected(error)}",
+            f"cannot load the plug-in {plugin!r}, which provides {scheme} hosts: {describe_unexpected(error)}",
             remedy="Fix or uninstall the package that declares it.",
         ) from error
     if lacking := [name for name in _REQUIRED if not hasattr(loaded, name)]:
         raise UsageError(
-            f"{entry.value} is not a provisioner: it is missing {', '.join(lacking)}",
+            f"the plug-in {plugin!r} has no valid provisioner: it is missing {', '.join(lacking)}",
             remedy="See `onethrone.hosts.Provisioner`.",
         )
-    if loaded.scheme != entry.name:
+    if loaded.scheme != scheme:
         raise UsageError(
-            f"{entry.value} has the scheme {loaded.scheme!r}, but its entry point is named {entry.name!r}",
+            f"the plug-in {plugin!r} declares a provisioner with the scheme {loaded.scheme!r} as {scheme!r}",
             remedy="The two names must match. Fix the package that declares it.",
         )
     return loaded

@@ -29,6 +29,7 @@ from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
@@ -137,6 +138,9 @@ class ElectionRules(Protocol):
 
     def describe_failed_start(self, problem: str) -> str:
         """Returns the error message for servers that elected no first leader because of `problem`."""
+
+    def amend_run_op(self, value: dict[str, Any], plan: Plan, ensemble: Ensemble) -> dict[str, Any]:
+        """Returns the value of the `run` op, completed with this kind of election's own fields and deadlines."""
 
     def create_monitor(
         self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress

@@ -27,7 +27,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.harness.systems.interface import Profile, ServerSpec, System
+from onethrone.harness.systems.interface import Ensemble, Profile, ServerSpec, System
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS
@@ -145,6 +145,10 @@ class ServerRules:
     def describe_failed_start(self, problem: str) -> str:
         """Returns `problem` unchanged, as the error message for servers that elected no first leader."""
         return problem
+
+    def amend_run_op(self, value: dict[str, Any], plan: Plan, ensemble: Ensemble) -> dict[str, Any]:
+        """Returns `value` unchanged."""
+        return value
 
     def create_monitor(
         self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress

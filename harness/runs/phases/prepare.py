@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Iterator, Sequence
+import os
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -16,6 +17,7 @@ from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
+from onethrone.extension import offers_to
 from onethrone.harness.plan import latency, run_length
 from onethrone.harness.plan.checks import MAX_PATH
 from onethrone.harness.plan.file import save
@@ -45,7 +47,6 @@ from onethrone.harness.systems.services import WithServices
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.incidents.analysis import summary_file
 
 _AVAILABLE = ""
 """A host's capabilities map each fault backend to the reason why it is unavailable, or to this value."""
@@ -92,13 +93,17 @@ class InstalledSystem(PlacedSystem):
 def save_plan(plan: Plan, folder: RunFolder) -> None:
     """Saves the plan in the run's folder. If the plan names a schedule, the saved plan names the folder's copy.
 
-    If that schedule came from imported logs, their `incident.json` is copied too, so that the report can compare them
-    with the run.
+    A plug-in may keep a file of its own next to a schedule, to say where it came from. To have it copied too, it makes
+    an `Offer` to "schedules" under the file's name, of a function that takes the old folder and the new one.
     """
     nemesis = msgspec.structs.replace(plan.nemesis, schedule=plan.nemesis.schedule and folder.schedule.name)
     save(plan.replace(nemesis=nemesis), folder.plan)
-    if plan.nemesis.schedule and (incident := summary_file.read(Path(plan.nemesis.schedule).parent)):
-        summary_file.write(folder.path, incident)
+    if not plan.nemesis.schedule:
+        return
+    source = Path(plan.nemesis.schedule).parent
+    for name, load in offers_to("schedules").items():
+        if os.path.exists(source / name):
+            cast(Callable[[Path, Path], None], load())(source, folder.path)
 
 
 def place_system(run: RunAttempt, cluster: ConnectedHosts, supplied_schedule: Schedule | None) -> PlacedSystem:

@@ -48,11 +48,12 @@ from onethrone.harness.plan.schema import (
     hosts_of_applications,
     hosts_of_services,
     low_thresholds,
+    plugins_of,
     roles_of,
     service_hosts,
     system_of,
 )
-from onethrone.harness.results.run_op import LEASE_DEADLINE, client_guarantees, run_value
+from onethrone.harness.results.run_op import client_guarantees, run_value, with_plugins
 from onethrone.harness.runs.activity import activities_of
 from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.servers import releases
@@ -707,12 +708,13 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
     """Builds the value of the `run` op for this plan. `upgrades` are the system's other releases in this run."""
     profiles = [release.profile() for release in (system, *upgrades)]
     profile = mixed.weakest_of(profiles) if upgrades else profiles[0]
-    # In a lease test, the failover deadline is for the candidates, and the lock service keeps its own.
-    failover_key = LEASE_DEADLINE if profile.lease else "convergence_s"
-    deadlines = {failover_key: plan.deadlines.convergence_s, "stepping_down_s": plan.deadlines.stepping_down_s}
+    # The plan's failover deadline is for the election under test. If that is not the servers', they keep their own.
+    enforced = [profile.election.failover_guarantee] if plan.deadlines.convergence_s else []
+    deadlines = {"convergence_s": plan.deadlines.convergence_s} if "convergence" in enforced else {}
+    deadlines["stepping_down_s"] = plan.deadlines.stepping_down_s
     own_deadlines = {name: deadline_s for name, deadline_s in deadlines.items() if deadline_s}
     own_deadlines |= {name: limit for name in LIMITS if (limit := getattr(plan.limits, name)) is not None}
-    value = run_value(plan.name, plan.seed, system, ensemble, own_deadlines, profile=profile)
+    value = run_value(plan.name, plan.seed, system, ensemble, own_deadlines, profile=profile, enforced=enforced)
     sids = {host: node.sid for host, node in ensemble.nodes.items()}
     value["ensemble"] |= services.service_entries(system, sids, list(service_hosts(plan, system).values()))
     if upgrades:
@@ -726,6 +728,21 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         value |= activity.run_fields()
     if plan.guarantees:
         value["promises"] = {custom.name_of(reference): reference for reference in plan.guarantees}
+    _add_workload(value, plan, profile)
+    if "convergence_s" not in own_deadlines:
+        value = speedup.with_allowance(value, plan)
+    stated = deadlines | {"client_timeout_s": plan.workload.deadline_s}
+    value = latency.with_latency(value, plan.nemesis, [name for name, deadline_s in stated.items() if deadline_s])
+    if plan.time.speedup > 1:
+        own = plan.with_key(speedup.KEY, 1.0)
+        value = _with_own_deadlines(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
+    value["lease_s"] = plan.nemesis.heal_after_s  # the name that histories have always had
+    value = rules_of(system).amend_run_op(value, plan, ensemble)
+    return with_plugins(value, {*plugins_of(plan), *profile.plugins})
+
+
+def _add_workload(value: dict[str, Any], plan: Plan, profile: Profile) -> None:
+    """Records the workload in the `run` op, and which guarantees it cannot check."""
     if plan.workload.custom_client:
         value |= _custom_workload_fields(plan, profile, value)
     elif plan.workload.is_default and profile.clients is not None:
@@ -735,13 +752,6 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         value["unjudged"] += [name for name in of_clients if not (name in value["unjudged"] or catalog.is_opt_in(name))]
         value["claimed"] = [guarantee for guarantee in value.get("claimed", ()) if guarantee not in of_clients]
         value["why"] |= dict.fromkeys(of_clients, "the system's default workload did not run")
-    value = speedup.with_allowance(value, plan)
-    stated = deadlines | {"client_timeout_s": plan.workload.deadline_s}
-    value = latency.with_latency(value, plan.nemesis, [name for name, deadline_s in stated.items() if deadline_s])
-    if plan.time.speedup > 1:
-        own = plan.with_key(speedup.KEY, 1.0)
-        value = _with_own_deadlines(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
-    return value | {"lease_s": plan.nemesis.heal_after_s}  # the name that histories have always had
 
 
 def _custom_workload_fields(plan: Plan, profile: Profile, value: dict[str, Any]) -> dict[str, Any]:
@@ -769,9 +779,6 @@ def _with_own_deadlines(fast: dict[str, Any], own: dict[str, Any], factor: float
     fast_deadlines = {name: fast["bounds"][name] for name in names}
     longer = [name for name in (*names, "boot_s", "availability_s") if name in own["bounds"]]
     deadlines = fast["bounds"] | {name: max(fast["bounds"].get(name, 0), own["bounds"][name]) for name in longer}
-    if lease := fast.get("lease"):
-        fast_deadlines["takeover_s"] = lease["takeover_s"]
-        fast = fast | {"lease": lease | {"takeover_s": max(lease["takeover_s"], own["lease"]["takeover_s"])}}
     return fast | {
         "speedup": factor,
         "bounds": deadlines,

@@ -44,7 +44,7 @@ class Installation:
         self.servers = {host: self.specs[host] for host in cluster.servers}
         """The `specs`, without those of services."""
         self.unstarted: set[str] = set()
-        """The hosts with no logs yet: spares, candidates before the lock service is up, and waiting dependents."""
+        """The hosts with no logs yet: spares, contenders before the servers are up, and waiting dependents."""
         self.releases = {"": InstalledRelease(system, cluster.programs)}
         """The staged releases by version. The release that the run started with has the key ""."""
         self.release_on = dict.fromkeys(cluster.remotes, self.releases[""])

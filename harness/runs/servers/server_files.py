@@ -45,7 +45,7 @@ class ServerFiles:
         self._intake = intake
         self._monitor = monitor
         self.backlog: Callable[[str], Sequence[str]] = lambda host: ()
-        """Returns the lines that a host's server had logged before the run attached to it."""
+        """Returns the lines that a host's server had logged before the run began."""
 
     def sample_log_line(self, host: str) -> str:
         """Returns a typical recent line of the server's log for messages, or "" if there is none. Raises HostError."""

@@ -507,7 +507,7 @@ class StartOrder:
     def _is_needed(self, service: str) -> bool:
         """Returns True if some host has connected to the service, or a server depends on it being up.
 
-        An application is always needed, because it gets requests until the end. So is a service that has passed a
+        A service that uses the cluster is needed, as it gets requests throughout. So is a service that has passed a
         health check, which a one-off job rarely does.
         """
         if self._specs[service].startup.after_leader or self._progress[service].was_healthy:

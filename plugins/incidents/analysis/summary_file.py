@@ -181,3 +181,9 @@ def read(folder: Path) -> Incident | None:
         return msgspec.convert(document, Incident)
     except (OSError, *JSON_ERRORS):
         return None
+
+
+def copy(source: Path, target: Path) -> None:
+    """Copies the incident in one folder to a run that repeats it, so that its report can compare the two."""
+    if incident := read(source):
+        write(target, incident)

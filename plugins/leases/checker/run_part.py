@@ -21,6 +21,7 @@ THROUGH_LEASE = ElectionKind(
     failover_guarantee="failover",
     host="host",
     contender="candidate",
+    servers_noun="lock service",
     server_title="lock service's {leader}",
     evidence="ACT line",
     changes="failovers",

@@ -19,7 +19,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.harness.systems.interface import System
+from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import dns_rounds, generator
 from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, DefaultUse, default_fault_types
@@ -36,6 +36,7 @@ from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 from onethrone.plugins.leases.runs.deployment import LeaseDeployment
 from onethrone.plugins.leases.runs.first_work import await_first_work
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor, LeaseStatus
+from onethrone.plugins.leases.runs.run_op import with_lease
 from onethrone.plugins.leases.systems.parts import candidates_of
 
 CATCH_UP_S = 10.0
@@ -141,6 +142,10 @@ class LeaseRules:
     def describe_failed_start(self, problem: str) -> str:
         """Returns the error message for a lock service that did not start because of `problem`."""
         return f"the lock service {self._lease.store} did not start: {problem}"
+
+    def amend_run_op(self, value: dict[str, Any], plan: Plan, ensemble: Ensemble) -> dict[str, Any]:
+        """Adds the lease and its candidates."""
+        return with_lease(value, plan, self._profile, ensemble)
 
     def create_monitor(
         self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress

@@ -12,9 +12,11 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from onethrone.extension import Named
 from onethrone.harness import UsageError
 from onethrone.harness.hosts.provision import images, registry
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
@@ -23,18 +25,24 @@ from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, with_ho
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.platform import open_cluster
 from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugin import Plugin
 from tests.journeys import command
 from tests.support.paths import ROOT
+from tests.support.plugins import installed_plugins, write_entry_points
 
 DEADLINE_S = 120
 
 
-def declare(folder: Path, *lines: str) -> None:
-    """Install a package that has these entry points, in a folder of the module path."""
-    info = folder / "toy_hosts-1.dist-info"
-    info.mkdir()
-    (info / "METADATA").write_text("Metadata-Version: 2.1\nName: toy-hosts\nVersion: 1\n")
-    (info / "entry_points.txt").write_text(f"[{registry.GROUP}]\n" + "".join(f"{line}\n" for line in lines))
+BROKEN = """
+from onethrone.extension import Named
+from onethrone.plugin import Plugin
+
+PLUGIN = Plugin(name="broken", summary="", hosts=(Named("broken", lambda: __import__("no_such_module")),))
+"""
+
+
+def providing(scheme: str, provisioner: Any) -> Plugin:
+    return Plugin(name="other", summary="", hosts=(Named(scheme, lambda: provisioner),))
 
 
 @pytest.fixture
@@ -42,14 +50,12 @@ def toy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The folder in which the package of the toy is installed, for this process as for those that it starts."""
     folder = tmp_path / "installed"
     folder.mkdir()
-    declare(folder, "toy = tests.toys.hosts:PROVISIONER", "broken = tests.harness.no_such_module:PROVISIONER")
+    (folder / "broken_hosts.py").write_text(BROKEN)
+    write_entry_points(folder, toy="tests.toys.hosts:PLUGIN", broken="broken_hosts:PLUGIN")
     monkeypatch.syspath_prepend(str(folder))
     monkeypatch.setenv("PYTHONPATH", f"{folder}:{ROOT}")
-    registry.provisioner.cache_clear()
-    registry.schemes.cache_clear()
-    yield folder
-    registry.provisioner.cache_clear()
-    registry.schemes.cache_clear()
+    with installed_plugins():
+        yield folder
 
 
 def onethrone(*argv: object) -> subprocess.CompletedProcess[str]:
@@ -170,35 +176,28 @@ def test_a_package_brings_a_scheme(toy: Path) -> None:
 
 
 def test_a_package_that_cannot_be_loaded_is_named(toy: Path) -> None:
-    with pytest.raises(UsageError, match=r"tests\.harness\.no_such_module:PROVISIONER, which provides broken hosts"):
+    with pytest.raises(UsageError, match=r"'broken', which provides broken hosts: .*no_such_module"):
         registry.parse("broken:2")
 
 
-def test_a_provisioner_that_lacks_a_method_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "old_hosts.py").write_text(
-        "class Old:\n    scheme = 'old'\n    parse = missing = up = down = list = print"
-    )
-    declare(tmp_path, "old = old_hosts:Old")
-    monkeypatch.syspath_prepend(str(tmp_path))
-    with pytest.raises(UsageError, match="it is missing missing_tools"):
+def test_a_provisioner_that_lacks_a_method_is_refused() -> None:
+    class Old:
+        scheme = "old"
+        parse = missing = up = down = list = print
+
+    with installed_plugins(providing("old", Old)), pytest.raises(UsageError, match="it is missing missing_tools"):
         registry.provisioner("old")
 
 
-def test_two_packages_with_one_scheme_are_refused(toy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "more").mkdir()
-    declare(tmp_path / "more", "toy = tests.harness.other_toy:PROVISIONER")
-    (tmp_path / "more" / "toy_hosts-1.dist-info").rename(tmp_path / "more" / "other_toy-1.dist-info")
-    (tmp_path / "more" / "other_toy-1.dist-info" / "METADATA").write_text("Name: other-toy\nVersion: 1\n")
-    monkeypatch.syspath_prepend(str(tmp_path / "more"))
-    with pytest.raises(UsageError, match="more than one package provides toy hosts"):
+def test_two_packages_with_one_scheme_are_refused(toy: Path) -> None:
+    with installed_plugins(providing("toy", None)), pytest.raises(UsageError, match="both provide 'toy'"):
         registry.parse("toy:2")
 
 
-def test_a_package_cannot_take_the_place_of_ours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    declare(tmp_path, "lab = tests.toys.hosts:PROVISIONER")
-    monkeypatch.syspath_prepend(str(tmp_path))
-    assert registry.parse("lab:2").names == ("n1", "n2")
-    assert registry.schemes().count("lab") == 1
+def test_a_package_cannot_take_the_place_of_ours() -> None:
+    with installed_plugins(providing("lab", None)):
+        assert registry.parse("lab:2").names == ("n1", "n2")
+        assert registry.schemes().count("lab") == 1
 
 
 def test_what_the_machine_lacks_is_said_before_anything_is_made(
