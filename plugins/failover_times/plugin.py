@@ -34,7 +34,7 @@ PLUGIN = Plugin(
         "serve",
     ),
     offers=(
-        Offer("system_files", "failovers", _rounds),
+        Offer("system_files.check", "failovers", _rounds),
         Offer("serve", "failover", _listing),
     ),
 )

@@ -382,7 +382,7 @@ class MeasuredRound(Protocol):
 
 def measured_rounds(folder: Path) -> list[MeasuredRound]:
     """Times a run's failovers with the function that is offered as "failovers". Without one, none is timed."""
-    load = offers_to("system_files").get("failovers")
+    load = offers_to("system_files.check").get("failovers")
     measure = load() if load else None
     return list(measure(folder)) if callable(measure) else []
 
