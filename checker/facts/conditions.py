@@ -428,6 +428,8 @@ class MarkedConditions(PrimaryConditions):
 
 def _connected(healthy: Hosts, bad_links: list[Fact], is_quorum: Callable[[Hosts], bool]) -> Hosts:
     """Returns the union of all quorums of `healthy` hosts that have none of the `bad_links` among them."""
+    # networkx could list the cliques, but importing it takes 0.27 s, and checking a typical run takes 0.37 s in all.
+    # The checker's searches for reachable hosts are loops of two lines for the same reason.
     peers = defaultdict(set)
     for link in bad_links:
         peers[link.host].add(link.peer)

@@ -32,7 +32,7 @@ from onethrone.checker.facts.conditions import (
     conditions,
 )
 from onethrone.checker.facts.table import Table
-from onethrone.checker.guarantees.convergence import was_skipped
+from onethrone.checker.guarantees.details.recovery_phases import was_skipped
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.model.results import DNS_FAULT, Reason, Result, ViolationRecord, not_reported, seconds

@@ -18,7 +18,9 @@ Everything else works as in `convergence`. Many real systems violate this guaran
 from __future__ import annotations
 
 from onethrone.checker.facts.table import Table
-from onethrone.checker.guarantees.convergence import PERIOD_LABELS, check_waits, only_lacks_followers, was_tested
+from onethrone.checker.guarantees.details import leader_waits, wait_messages
+from onethrone.checker.guarantees.details.leader_waits import PERIOD_LABELS, only_lacks_followers, was_tested
+from onethrone.checker.guarantees.details.wait_messages import USUAL_WORDING, WaitWording
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.model.results import Result
 from onethrone.checker.model.wording import Phrases
@@ -26,10 +28,14 @@ from onethrone.checker.violations.findings import Findings
 from onethrone.checker.violations.gray_faults import describe
 
 
-def check(table: Table) -> Result:
+def check(table: Table, wording: WaitWording = USUAL_WORDING) -> Result:
     """Checks the waits for a leader in which a degraded server or link could interfere with a healthy majority."""
     findings = Findings(table, GUARANTEE.name, is_harmless=only_lacks_followers(table))
-    stats, reasons = check_waits(table, findings, GRAY_OUTAGE, is_gray=True)
+    waits = findings.add_sums(leader_waits.compare(table, is_gray=True))
+    for wait in waits.missed:
+        wait_messages.report_violation(table, findings, GRAY_OUTAGE, wait, wording)
+    stats = leader_waits.stats_of(table, waits, is_gray=True)
+    reasons = findings.undecided(waits.reasons("did not agree on a leader"), GRAY_OUTAGE)
     untested = (
         None if was_tested(stats) else "no server or link stayed degraded for long enough while a majority was healthy"
     )

@@ -67,8 +67,8 @@ from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, 
 from onethrone.checker.facts.fact import EFFECTS, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.guarantees import availability, convergence, service_recovery
-from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
+from onethrone.checker.guarantees import availability, service_recovery
+from onethrone.checker.guarantees.details.recovery_phases import RECOVERY_PHASES, has_recovered
 from onethrone.checker.history import Op
 from onethrone.checker.live.live_table import LiveTable
 from onethrone.checker.live.recovery_conditions import (
@@ -609,7 +609,7 @@ def _is_stable(table: Table) -> bool:
     majority, phase = certain_majority(table).at(LAST), table.phases.at(LAST)
     if "convergence" in table.run.unchecked or (majority and majority.gray):
         return has_leader(table)
-    if phase in RECOVERY_PHASES and not convergence.has_recovered(table, phase):
+    if phase in RECOVERY_PHASES and not has_recovered(table, phase):
         return False
     if majority:
         return LAST in converged(table, "sure", "may")

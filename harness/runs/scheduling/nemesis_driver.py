@@ -39,7 +39,7 @@ import networkx  # noqa: F401 - imported on first use, it delayed a partition by
 
 from onethrone.checker import catalog
 from onethrone.checker.conclusions.insufficient_testing import describe_early_stop
-from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
+from onethrone.checker.guarantees.details.recovery_phases import RECOVERY_PHASES
 from onethrone.checker.live.recovery_conditions import PendingRestarts
 from onethrone.checker.live.watch import DEADLINE_PASSED
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind

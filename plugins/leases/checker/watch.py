@@ -51,7 +51,7 @@ from onethrone.checker.facts.conditions import Hosts, conditions, late_followers
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table, derived
-from onethrone.checker.guarantees.convergence import RECOVERY_PHASES
+from onethrone.checker.guarantees.details.recovery_phases import RECOVERY_PHASES
 from onethrone.checker.history import Op
 from onethrone.checker.live.recovery_conditions import (
     LiveDelays,
