@@ -207,10 +207,10 @@ def _check_run(run: RunOp) -> None:
     guarantees = catalog.guarantees_of(run.election, run.plugins)
     for key, names in (("unjudged", run.unchecked), ("claimed", run.enforced_opt_ins)):
         for name in names:
-            if name not in catalog.guarantees():
+            if not catalog.find(name):
                 raise InvalidValue(f"{key}: unknown guarantee {name!r}; the guarantees are {', '.join(guarantees)}")
     for name in run.custom_guarantees:
-        if name in catalog.guarantees():
+        if name in catalog.guarantees(run.plugins):
             raise InvalidValue(f"promises: {name!r} is the name of a built-in guarantee")
     run.unchecked += [
         name

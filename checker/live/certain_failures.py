@@ -54,5 +54,6 @@ def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecor
 
 def _is_final(table: Table, violation: ViolationRecord) -> bool:
     """Returns True unless the rest of the run could still explain this violation."""
-    kind = catalog.violation_types()[violation.code]
+    kind = catalog.find_type(violation.code)
+    assert kind is not None  # custom guarantees are not checked during a run
     return not (kind.needs_whole_run or (kind.data_fault_rule and table.when("data").may))

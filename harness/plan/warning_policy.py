@@ -109,9 +109,9 @@ def describe_mistake(code: str) -> str | None:
     """Returns an error message that says why `code` is not a warning code, or None if it is a valid warning code."""
     if ":" in code:
         return _describe_wrong_cause(code)
-    known = warning_codes()
-    if code in known:
+    if catalog.find_type(code) and can_be_warning(code):
         return None
+    known = warning_codes()
     if level_of(code, is_ruled_out=False) == "failure":
         return f"{code} is never a warning: it always fails the run"
     if code in catalog.violation_types():

@@ -87,7 +87,7 @@ def name_of(folder: Path, verdict: Verdict | None = None) -> str:
     outcome = "passed" if verdict.valid is True else "inconclusive"
     if verdict.violations or verdict.outcome == "warnings":
         worst = verdict.findings[0]
-        outcome = worst.code if worst.code in catalog.violation_types() else worst.guarantee
+        outcome = worst.code if catalog.find_type(worst.code) else worst.guarantee
     parts = (timeline.run.system if timeline.run else "", timeline.version, outcome)
     words = (re.sub(r"[^A-Za-z0-9.]+", "-", str(part or ""))[:60].strip("-.") for part in parts)
     return f"{'-'.join(filter(None, words)) or 'run'}{files.PACK_SUFFIX}"

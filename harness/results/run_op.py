@@ -27,12 +27,14 @@ SCHEMA = 1
 
 def client_guarantees() -> list[str]:
     """Returns the names of the guarantees that are checked against the clients' reads and writes."""
-    return [name for name, guarantee in catalog.guarantees().items() if "clients" in guarantee.needs]
+    return [name for name, guarantee in catalog.guarantees(plugins=()).items() if "clients" in guarantee.needs]
 
 
 def guarantees_with_deadline() -> dict[str, str]:
     """Maps each guarantee for which a system must declare a deadline to that deadline's key in the `run` op."""
-    return {name: guarantee.deadline.key for name, guarantee in catalog.guarantees().items() if guarantee.deadline}
+    return {
+        name: guarantee.deadline.key for name, guarantee in catalog.guarantees(plugins=()).items() if guarantee.deadline
+    }
 
 
 def run_value(
@@ -73,7 +75,9 @@ def run_value(
         for guarantee in client_guarantees():
             reported.setdefault(guarantee, f"Onethrone has no read/write client for {profile.name}")
     reported |= {
-        name: reported[whole] for name in catalog.guarantees() if (whole := catalog.declared_as(name)) in reported
+        name: reported[whole]
+        for name in catalog.guarantees(plugins=())
+        if (whole := catalog.declared_as(name)) in reported
     }
     enforced_opt_ins = [
         spec.guarantee

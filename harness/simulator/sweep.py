@@ -222,7 +222,7 @@ class SweepTally:
     @property
     def warning_codes(self) -> list[str]:
         """The codes of the runs' warnings, worst first."""
-        return [code for code in catalog.violation_types() if code in self.warnings]
+        return [code for code in catalog.violation_types(plugins=()) if code in self.warnings]
 
     def add(self, batch: Batch, done: BatchResult) -> None:
         """Adds a batch's results to the totals. A canary batch counts only for the self-test and the CPU time."""

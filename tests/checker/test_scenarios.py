@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.conclusions.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import Sign
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.lease_builder import LeaseHistoryBuilder
 from tests.checker.primary_builder import PrimaryHistoryBuilder
+from tests.support.evidence import EVIDENCE_CHECKS
 
 
 def led_by_n1(*signs: str, **run: Any) -> HistoryBuilder:

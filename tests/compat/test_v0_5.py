@@ -16,7 +16,6 @@ import pytest
 import onethrone as api
 from onethrone import _old_files, _old_names, systems
 from onethrone.checker import catalog, history, verdict
-from onethrone.checker.conclusions import scenario_evidence
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaign_plan
 from onethrone.harness.plan import file as plan_file
@@ -33,6 +32,7 @@ from onethrone.plugins.leases.systems import file as lease_file
 from onethrone.plugins.system_files import schema as system_file
 from onethrone.plugins.system_files.tables import SystemFile
 from tests.journeys.command import onethrone
+from tests.support.evidence import EVIDENCE_CHECKS
 from tests.support.paths import PRODUCT
 
 
@@ -275,9 +275,7 @@ def test_saved_verdict_has_the_names_of_a_new_one(old: Path, name: str) -> None:
 def test_history_has_the_current_names(old: Path, tmp_path: Path) -> None:
     first, *_ = history.read(old / "runs/sentinel")
     assert {"coordinators-down", "long-partition"} <= first.value["scenarios"].keys()
-    assert {
-        sign for names in first.value["scenarios"].values() for sign in names
-    } <= scenario_evidence.EVIDENCE_CHECKS.keys()
+    assert {sign for names in first.value["scenarios"].values() for sign in names} <= EVIDENCE_CHECKS.keys()
     ops: list[dict[str, Any]] = [
         {"process": "controller", "f": "run", "value": {"unjudged": ["takeover"], "why": {"takeover": "slow"}}},
         {"process": "nemesis", "f": "cut-clients", "value": {"scenario": "long-cut.2"}},

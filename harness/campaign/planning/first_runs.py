@@ -122,7 +122,7 @@ def found_a_bug(record: RunRecord | None) -> bool:
     A server that exits at once or never elects a leader violates guarantees too, but is usually just misconfigured.
     """
     violated = set(record.violated if record else ()) - {no_crash.GUARANTEE.name}
-    return any(name in catalog.guarantees() and not catalog.is_liveness(name) for name in violated)
+    return any(catalog.find(name) and not catalog.is_liveness(name) for name in violated)
 
 
 def _why_it_failed(process: RunProcess, folder: Path) -> UsageError | HarnessError | None:
