@@ -58,7 +58,7 @@ def describe_unexpected(error: BaseException) -> str:
     return f"{type(error).__name__}: {message}{function}"
 
 
-_IRREGULAR_FLAGS = {"settings": "--set", "guarantees": "--guarantee"}
+_IRREGULAR_FLAGS = {"settings": "--set", "guarantees": "--guarantee", "plugins": "--plugin"}
 
 
 @dataclass(frozen=True)

@@ -178,6 +178,10 @@ def renames_in(text: str, names: Mapping[str, str]) -> list[Rename]:
     return [Rename((old,), (names[old],), is_key=False) for old in _NAME.findall(text) if old in names]
 
 
+PLAN_KEYS_BEFORE_0_4 = ("lab", "outside", "lease_s", "mixes", "fail_on_complaints")
+"""The keys by which we recognize a plan that is too old to be read."""
+
+
 def drop_unused_tables(plan: dict[str, Any]) -> None:
     """Removes the empty `[attach]` that releases up to 0.6 wrote into every plan, so that those need no plug-in."""
     table = plan.get("attach")

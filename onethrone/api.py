@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from os import PathLike
 from pathlib import Path
-from typing import Annotated, TypedDict, Unpack, cast
+from typing import Annotated, TypedDict, Unpack, cast, overload
 
 from msgspec import Meta
 
@@ -229,7 +229,11 @@ class Run:
             ci.write_run(self._path, self.verdict, INCIDENTS)
 
 
-def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run:
+@overload
+def run(system: StrPath | None = None, **options: Unpack[RunOptions]) -> Run: ...
+@overload
+def run(system: StrPath | None = None, **options: object) -> Run: ...  # with the keywords of plug-ins
+def run(system: StrPath | None = None, **options: object) -> Run:
     """Start a cluster, inject faults, and check the result, like `onethrone run`.
 
     Args:

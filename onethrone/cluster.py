@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Literal, NamedTuple, Self, TypeVar, Unpack, cast
+from typing import Any, Literal, NamedTuple, Self, TypeVar, Unpack, cast, overload
 
 import msgspec
 
@@ -120,7 +120,11 @@ class Cluster:
             `spares` to reserve hosts for new members, and `workload=None` to turn off the built-in clients.
     """
 
-    def __init__(self, system: StrPath | None = None, **options: Unpack[RunOptions]) -> None:
+    @overload
+    def __init__(self, system: StrPath | None = None, **options: Unpack[RunOptions]) -> None: ...
+    @overload
+    def __init__(self, system: StrPath | None = None, **options: object) -> None: ...  # with the keywords of plug-ins
+    def __init__(self, system: StrPath | None = None, **options: object) -> None:
         self._options = cast(Options, {"system": system, **options})
         check_keywords(self._options, Options)
         self._operations = CustomOperations(self._record)

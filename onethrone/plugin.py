@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.declarations.commands import Subcommand
+    from onethrone.declarations.options import OptionGroup
     from onethrone.declarations.plan_keys import PlanKey
     from onethrone.declarations.platforms import PlatformLoaders
     from onethrone.declarations.scenarios import ScenarioNames
@@ -34,9 +35,14 @@ if TYPE_CHECKING:
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
     from onethrone.harness.campaign.jobs.remote import WorkerCluster
     from onethrone.harness.hosts.provision.interface import Provisioner
+    from onethrone.harness.plan.key_files import KeyFiles
+    from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.plan.rules import PlanRules
+    from onethrone.harness.plan.system_inputs import SystemInputs
     from onethrone.harness.report.advisors import Advisor
     from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
@@ -77,6 +83,26 @@ class Campaigning:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Planning:
+    """What a plug-in does with plans. A simple plan key needs none of it, or only `rules`."""
+
+    rules: Loader[PlanRules] | None = None
+    """Validates a plan, and adapts the system that is created from it."""
+    steps: Loader[OptionSteps] | None = None
+    """Turns options into a plan, if setting a key is not enough."""
+    key_files: Loader[KeyFiles] | None = None
+    """Finds and saves the files that the plug-in's plan keys name."""
+    system_inputs: Loader[SystemInputs] | None = None
+    """Finds and saves the files that belong to a file of the plug-in's `system_loaders`."""
+    packing: Loader[Packing] | None = None
+    """Keeps the secrets and local paths in such files out of a pack."""
+    rank: int = 50
+    """The `rules` and `packing` of a lower rank apply first. Platforms have 10, and added services have 90."""
+    file: str = ""
+    """A plan next to a file with this name gets `steps`, even if it does not name the plug-in."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Plugin(Declaration):
     """The declaration of a plug-in. Each field here is one extension point, and all of them are optional."""
 
@@ -90,8 +116,12 @@ class Plugin(Declaration):
 
     # ---- Plans
 
+    options: tuple[OptionGroup, ...] = ()
+    """Options of `onethrone run`, of other commands, and of the Python API."""
     plan_keys: tuple[PlanKey, ...] = ()
     """Top-level keys or tables of a plan."""
+    planning: tuple[Planning, ...] = ()
+    """Completes, validates, saves and packs plans."""
 
     # ---- Systems
 

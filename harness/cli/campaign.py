@@ -12,6 +12,7 @@ import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, product
@@ -47,22 +48,23 @@ from onethrone.harness.cli.options import (
     VERBOSE,
     Duration,
     WholeNumber,
-    check_allow_context,
     flag,
     flags,
     prepare_system,
     with_system,
 )
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import system_option, toml_document, trust, warning_policy
+from onethrone.harness.plan import option_steps, system_option, toml_document, trust, warning_policy
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED, limit_problems, raise_option_problems
 from onethrone.harness.plan.file import copy_system, seed_in
+from onethrone.harness.plan.option_steps import PlanRequest
 from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, LimitsPlan, Options, TimePlan
+from onethrone.harness.plan.platform import refuse_other_hosts
 from onethrone.harness.plan.schema import HostsPlan, Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
-from onethrone.harness.runs.options import limits_of, pods_are_hosts, with_pods
+from onethrone.harness.runs.options import limits_of
 from onethrone.harness.systems import registry
 from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.formats import durations, toml
@@ -302,7 +304,7 @@ def _start(options: _Options) -> int:
     """Plans and runs a new campaign, or only prints its forecast with --dry-run. Returns the exit code."""
     with _ending_in_time(options.length_s, options.started_at):  # this may boot a Compose file
         plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
-    check_allow_context(options.run_options, plan.kubernetes.enabled)
+    option_steps.refuse_unused(Plan().replace(kubernetes=plan.kubernetes), options.run_options)
     _check_ensembles(plan, options)
     plan = warning_policy.with_options(plan, options.run_options)
     plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
@@ -496,7 +498,7 @@ def _changed_target(options: _Options, table: Document) -> Document:
         if not problems:  # otherwise loading the plan reports them, with their lines
             changed["system"] = _target_table(with_settings(run, options.changes), [])["system"]
     if "application" in options.run_options:
-        applications = application_options.applications_of(options.run_options) or ()
+        applications = application_options.given_applications(options.run_options) or ()
         changed["applications"] = [application.original for application in applications]
     return changed
 
@@ -504,13 +506,14 @@ def _changed_target(options: _Options, table: Document) -> Document:
 def _with_pods(options: _Options, path: Path, run: Plan) -> Plan:
     """Returns the Kubernetes plan from `path` with its pods as hosts. Raises UsageError, also for missing consent."""
     if options.hosts:
-        raise pods_are_hosts()
+        refuse_other_hosts(run)
     if options.scheduler or (options.jobs or 1) > 1:
         option = "--scheduler" if options.scheduler else "--jobs"
         raise UsageError(
             "a campaign on Kubernetes does one run at a time, from this machine", remedy=f"Remove {option}."
         )
-    return with_pods(run, options.run_options, path, dry_run=options.dry_run)
+    resources = click.get_current_context().with_resource(ExitStack())
+    return option_steps.with_hosts(run, PlanRequest(options.run_options, resources, current(), options.dry_run, path))
 
 
 def _prepared_system(options: _Options, system: str, times: TimePlan) -> str:
@@ -545,7 +548,7 @@ def _document(options: _Options) -> Document:
     for run, target in zip(runs, targets, strict=True):
         limited = run.replace(limits=limits, hosts=HostsPlan(make=f"lab:{min(target['servers'])}"))
         raise_option_problems(limit_problems(limited), _LIMIT_OPTIONS)
-    if applications := application_options.applications_of(options.run_options):
+    if applications := application_options.given_applications(options.run_options):
         for run, target in zip(runs, targets, strict=True):
             hosts_plan = HostsPlan(make=f"lab:{min(target['servers'])}")
             application_options.check_given(run.replace(applications=applications, hosts=hosts_plan))

@@ -7,6 +7,9 @@ from typing import Any
 
 import click
 
+from onethrone.harness import Option
+from onethrone.harness.plan.options import OPTION_GROUPS
+
 Headings = Mapping[str, Sequence[str]]
 """The long names of the options under each heading, in the order in which `--help` lists them."""
 
@@ -19,8 +22,9 @@ SHARED: Headings = {
         "--speedup",
         "--low-thresholds",
         "--bug",
+        "--upload",
+        "--plugin",
     ],
-    "Your application": ["--application"],
     "Hosts": ["--hosts", "--spares", "--ssh-config", "--ssh", "--scheduler", "--keep"],
     "Faults": ["--faults", "--time-limit", "--seed", "--schedule", "--repeat", "--latency"],
     "Clients and checks": [
@@ -33,18 +37,9 @@ SHARED: Headings = {
         "--max-two-primaries",
     ],
     "Warnings": ["--fail-on", "--accept"],
-    "Programs that hold a lock": [
-        "--candidate",
-        "--store",
-        "--stores",
-        "--lease-time",
-        "--probe",
-    ],
-    "Files and packages for your program": ["--pypi", "--upload"],
     "Safety": [
         "--dry-run",
         "--yes-i-own-these-hosts",
-        "--allow-context",
         "--trust",
         "--max-down",
         "--never",
@@ -53,13 +48,20 @@ SHARED: Headings = {
     ],
     "Output": ["--results", "--name", "--out", "--junit", "--summary", "--json", "--quiet", "--verbose", "--help"],
 }
-"""The headings that all commands share. A command shows only the options that it has."""
+"""The headings that all commands share. A command shows only the options that it has. Plug-ins' headings follow."""
 
 OTHER = "Other options"
 """The heading for options that are in no table. A test makes sure that there are none."""
 
 NAME_WIDTH_MAX = 24
 """An option with a longer name gets a line of its own, with its description below."""
+
+
+def _plugin_headings() -> Headings:
+    return {
+        f"{group.heading} (plug-in {plugin})": [str(Option(option.keyword)) for option in group.options]
+        for plugin, group in sorted(OPTION_GROUPS.installed(), key=lambda pair: pair[0])
+    }
 
 
 class GroupedCommand(click.Command):
@@ -79,7 +81,7 @@ class GroupedCommand(click.Command):
             max(param.opts, key=len): param for param in self.get_params(ctx) if isinstance(param, click.Option)
         }
         groups: dict[str, list[click.Option]] = {}
-        for heading, names in [*self._headings.items(), *SHARED.items()]:
+        for heading, names in [*self._headings.items(), *SHARED.items(), *_plugin_headings().items()]:
             for name in names:
                 if name in remaining:
                     groups.setdefault(heading, []).append(remaining.pop(name))

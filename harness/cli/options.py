@@ -15,7 +15,7 @@ from typing import Any, Literal, get_args, get_origin
 import click
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.plan.options import OPTIONS, Declaration, Options, StrPath
+from onethrone.harness.plan.options import Declaration, Options, StrPath, all_options, plugin_options
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.folder import is_campaign, names_failure
 from onethrone.harness.util.filesystem import files
@@ -170,13 +170,6 @@ def complete_warning(ctx: click.Context, param: click.Parameter, incomplete: str
     return [incomplete[:last] + code for code in warning_codes() if code.startswith(incomplete[last:])]
 
 
-def _complete_store(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Completes the name of a lock service."""
-    from onethrone.plugins.leases.systems import stores
-
-    return [name for name in stores.names() if name.startswith(incomplete)]
-
-
 class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new versions of click only
     """A duration such as `90`, `90s`, `10m` or `8h`, converted to seconds. `least_s` and `most_s` are inclusive."""
 
@@ -198,12 +191,10 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
 
 _ONLY_IN_A_SHELL: dict[str, dict[str, Any]] = {
     "system": {"shell_complete": complete_system},
-    "store": {"shell_complete": _complete_store},
     "schedule": {"type": RunPath(or_search=True)},
     "plan": {"type": NamedPath(path_type=Path)},
     "ssh_config": {"type": NamedPath(resolve_path=True, path_type=Path)},
     "results": {"type": NamedPath(path_type=Path), "default": Path("results"), "is_eager": True},
-    "application": {"multiple": True, "type": click.Path(readable=False)},  # the type makes a shell complete files
     "fail_on": {"multiple": True, "shell_complete": complete_warning},
     "accept": {"multiple": True, "shell_complete": complete_warning},
     "trust": {"allow_from_autoenv": False},
@@ -219,13 +210,22 @@ def flag(keyword: str, parameter: str = "", **changes: Any) -> Callable[[Command
         parameter: The command's parameter, and the end of its environment variable.  Default: the keyword less `_s`.
         changes: Arguments of `click.option` that differ in this command, such as its `help`.
     """
-    option = OPTIONS[keyword]
+    option = all_options()[keyword]
     arguments = {"help": option.flag.help, "metavar": option.flag.metavar or None, **_click_type(keyword, option)}
-    arguments |= _ONLY_IN_A_SHELL.get(keyword, {}) | changes
+    arguments |= _shell_arguments(keyword) | changes
     if arguments.get("multiple"):
         arguments["help"] += " Can be repeated."
     short = ["-F"] if keyword == "ssh_config" else []  # as for ssh
     return click.option(*short, str(Option(keyword)), parameter or keyword.removesuffix("_s"), **arguments)
+
+
+def _shell_arguments(keyword: str) -> dict[str, Any]:
+    option = plugin_options().get(keyword)
+    if option and option.takes_files:
+        return {"multiple": True, "type": click.Path(readable=False)}  # the type makes a shell complete files
+    if option and (choices := option.choices):
+        return {"shell_complete": lambda ctx, param, start: [name for name in choices() if name.startswith(start)]}
+    return _ONLY_IN_A_SHELL.get(keyword, {})
 
 
 def _click_type(keyword: str, option: Declaration) -> dict[str, Any]:
@@ -270,7 +270,7 @@ def flags(*keywords: str, **helps: str) -> Callable[[Command], Command]:
             return command(*arguments, options=options, **values)
 
         for keyword in reversed((*helps, *keywords)):
-            flag(keyword, help=helps.get(keyword, OPTIONS[keyword].flag.help))(with_options)
+            flag(keyword, help=helps.get(keyword, all_options()[keyword].flag.help))(with_options)
         return with_options
 
     return decorate
@@ -282,39 +282,30 @@ def _as_tuple(value: object) -> tuple[object, ...]:
 
 
 def with_system(options: Options, *, boots: bool = True) -> Options:
-    """Returns the options with --store and its related options replaced by a temporary system file under `system`.
+    """Returns the options with those that describe a system replaced by a complete system file under `system`.
 
-    A Compose file also becomes a system file. If `boots` is False, it is not started to detect its cluster. The file
-    exists until the command ends.
+    If `boots` is False, nothing is started to complete that file. It exists until the command ends.
 
     Raises:
         UsageError: The options cannot be combined.
     """
-    from onethrone.plugins.leases import candidate_options
+    from onethrone.harness.plan import option_steps
 
     ctx = click.get_current_context()
-    system, notices = candidate_options.system_for(options, ctx.with_resource(ExitStack()))
+    others, notices = option_steps.with_system(options, ctx.with_resource(ExitStack()))
     if not ctx.params.get("quiet"):
         for notice in notices:
             click.echo(f"onethrone: {notice}", err=True)
-    system = prepare_system(system, options, boots=boots)
-    used = candidate_options.keywords_in(options)
-    others = {keyword: value for keyword, value in options.items() if keyword not in used}
-    return typing.cast(Options, others | ({"system": system} if system else {}))
-
-
-def check_allow_context(options: Options, is_on_kubernetes: bool) -> None:
-    """Raises UsageError for --allow-context without a Kubernetes plan, which would test something else."""
-    if "allow_context" in options and not is_on_kubernetes:
-        raise UsageError("--allow-context needs a plan with a [kubernetes] table", remedy="See docs/kubernetes.md.")
+    system = prepare_system(os.fspath(others.get("system") or ""), options, boots=boots)
+    return typing.cast(Options, dict(others) | ({"system": system} if system else {}))
 
 
 def prepare_system(system: str, options: Options, *, boots: bool = True) -> str:
-    """Returns the system to test. A Compose file is booted once, and replaced by a temporary system file.
+    """Returns the system to test. A plug-in may boot it once, to complete its file.
 
-    Nothing is booted in a dry run, or if `boots` is False. See `harness.runs.options.boot_compose_once`.
+    Nothing is booted in a dry run, or if `boots` is False. See `harness.plan.option_steps.prepared_system`.
     """
-    from onethrone.harness.runs.options import boot_compose_once
+    from onethrone.harness.plan.option_steps import PlanRequest, prepared_system
 
     ctx = click.get_current_context()
     display = progress.Progress(quiet=bool(ctx.params.get("quiet")))
@@ -322,7 +313,7 @@ def prepare_system(system: str, options: Options, *, boots: bool = True) -> str:
     dry_run = ctx.params.get("dry_run") or not boots
     if results := ctx.params.get("results"):  # most commands take it apart from the other options
         options = options | {"results": results}
-    return boot_compose_once(system, options, ctx.with_resource(ExitStack()), display, dry_run=dry_run)
+    return prepared_system(system, PlanRequest(options, ctx.with_resource(ExitStack()), display, dry_run=dry_run))
 
 
 SSH, SSH_CONFIG, RESULTS, TRUST = flag("ssh"), flag("ssh_config"), flag("results"), flag("trust", "trusted")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import shlex
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
@@ -19,14 +18,12 @@ from onethrone.harness.plan import supplies, toml_document, trust
 from onethrone.harness.plan.left_out import FILE
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.reproduce.pack import packing
+from onethrone.harness.reproduce.pack.inputs import PackAdvice, packers
 from onethrone.harness.reproduce.pack.packing import Pack
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import notation
 from onethrone.harness.util.filesystem import private_files
 from onethrone.harness.util.terminal.printing import printable
-from onethrone.plugins.applications.plan.schema import ApplicationPlan
-from onethrone.plugins.compose import copies
-from onethrone.plugins.images import tools
 
 
 @click.command()
@@ -59,11 +56,13 @@ def pack(run: Path, out: Path | None, results: Path) -> None:
     """
     packed = packing.pack(run, out)
     click.echo(packed.path)
-    for line in (*_supply_notices(packed, run), *_masking_notices(packed, run), *_run_instructions(packed, run)):
+    advice = [packer.advice(run) for packer in packers()]
+    notices = [*_supply_notices(packed, run, advice), *_masking_notices(packed, advice)]
+    for line in (*notices, *_run_instructions(packed, run, advice)):
         click.echo(f"onethrone: {printable(line)}", err=True)
 
 
-def _run_instructions(packed: Pack, run: Path) -> Iterator[str]:
+def _run_instructions(packed: Pack, run: Path, advice: list[PackAdvice]) -> Iterator[str]:
     """Yields the lines that tell a pack's recipient how to repeat the run.
 
     If the pack needs --trust, the first line suggests reviewing it with --dry-run.
@@ -72,9 +71,9 @@ def _run_instructions(packed: Pack, run: Path) -> Iterator[str]:
     if packed.needed or _has_unsafe_values(run):
         yield f"the recipient can review what it executes with: {command} --dry-run"
         command += " --trust"
-    if plan_file.is_on_kubernetes(run):
-        yield "the pack does not include container images; the recipient's cluster needs yours and Onethrone's"
-        command += " --allow-context THEIR_CONTEXT"
+    for one in advice:
+        yield from one.notes
+        command = " ".join([command, *one.options])
     yield f"the recipient can run it with: {command}"
 
 
@@ -85,7 +84,7 @@ def _has_unsafe_values(run: Path) -> bool:
     return False
 
 
-def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
+def _supply_notices(packed: Pack, run: Path, advice: list[PackAdvice]) -> Iterator[str]:
     """Yields a notice for each file, secret, module or variable that the pack's recipient has to supply."""
     for item in packed.needed:
         if item.kind != FILE:
@@ -96,9 +95,9 @@ def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
         how = item.how_to_upload if is_private else f"put it next to the pack as {item.name}, or {item.how_to_upload}"
         yield f"the pack does not include {origin}; send it separately. The recipient must {how}"
     marked = [str(packed.origins.get(item, item.name)) for item in packed.needed if item.kind == FILE]
-    for origin, source in _local_programs(run).items():
+    for origin, how in _local_programs(run, advice).items():
         if not any(fnmatchcase(origin, f"*{path.replace('{version}', '*')}") for path in marked):
-            yield f"the pack does not include {origin}; {_how_to_send(origin, source)}"
+            yield f"the pack does not include {origin}; {how}"
     with contextlib.suppress(UsageError):  # a run may lack its plan
         plan = plan_file.read(run / "plan.toml")
         for file in dict.fromkeys(file for text in plan.hosts.systems.values() for file in notation.files_in(text)):
@@ -108,49 +107,23 @@ def _supply_notices(packed: Pack, run: Path) -> Iterator[str]:
             module = reference.rpartition(":")[0]
             if all(part.isidentifier() for part in module.split(".")) and not module.endswith(".py"):
                 yield f"the pack does not include the module {module}; the recipient needs it in the working directory"
-    if variables := list(dict.fromkeys([*copies.variables_in(run), *_application_variables(run)])):
+    if variables := list(dict.fromkeys(name for one in advice for name in one.variables)):
         yield f"the recipient must set {join_with_and(variables)}"
 
 
-def _how_to_send(origin: str, source: str) -> str:
-    """Returns advice on how to get a local image or an uploaded file to the recipient."""
-    if source != "image" or Path(origin).is_absolute():  # An image with an absolute path is already an archive.
-        return "send it separately"
-    archive = re.sub(r"\W+", "-", origin.rpartition("/")[2]) + ".tar"
-    return (
-        f"export this image with `docker save -o {archive} {shlex.quote(origin)}` and send the file. "
-        f"The recipient must run `docker load -i {archive}` (podman has the same commands)"
-    )
+def _local_programs(run: Path, advice: list[PackAdvice]) -> dict[str, str]:
+    """Maps each program that the run took from this machine, and that the pack lacks, to advice on how to send it."""
+    packed = {host for one in advice for host in one.packed_hosts}
+    special = {origin: how for one in advice for origin, how in one.how_to_send.items()}
+    records = [record for record in programs.recorded(run) if record.is_local and packed.isdisjoint(record.hosts)]
+    return {record.origin: how for record in records if (how := special.get(record.origin, "send it separately"))}
 
 
-def _applications(run: Path) -> tuple[ApplicationPlan, ...]:
-    """Returns the applications in a run's plan, or none if it lacks a readable plan."""
-    with contextlib.suppress(UsageError):
-        return plan_file.read(run / "plan.toml").applications or ()
-    return ()
-
-
-def _application_variables(run: Path) -> list[str]:
-    """Returns the names of the environment variables that the run's applications need."""
-    return [name for application in _applications(run) for _, name in application.variables()]
-
-
-def _local_programs(run: Path) -> dict[str, str]:
-    """Maps each upload and local image that the run's system used to its source, "upload" or "image".
-
-    The files of applications are left out, because the pack has a copy or a marker for each of them. So is the
-    program for `init: true`, because Onethrone looks for one on the recipient's machine.
-    """
-    hosts = {application.name for application in _applications(run) if application.command}
-    records = [record for record in programs.recorded(run) if record.is_local and hosts.isdisjoint(record.hosts)]
-    return {record.origin: record.source for record in records if record.origin != tools.container_init()}
-
-
-def _masking_notices(packed: Pack, run: Path) -> Iterator[str]:
+def _masking_notices(packed: Pack, advice: list[PackAdvice]) -> Iterator[str]:
     """Yields notices on which secrets were masked or omitted, and which may still be in the pack."""
     for name in packed.omitted:
         yield f"the pack does not include {name}, which may contain a secret and is not needed to repeat the run"
-    variables = copies.variables_in(run)
+    variables = {name: is_masked for one in advice for name, is_masked in one.is_masked.items()}
     if masked := list(dict.fromkeys([*(name for name in variables if variables[name]), *packed.masked])):
         yield f"masked the values of {join_with_and(masked)}, and any parts of those values that look like secrets"
     if others := [*(name for name in variables if not variables[name]), *packed.common]:

@@ -16,14 +16,13 @@ from onethrone.harness.cli.options import (
     JSON,
     QUIET,
     VERBOSE,
-    check_allow_context,
     flags,
     with_system,
 )
+from onethrone.harness.plan import option_steps, trust
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import read
-from onethrone.harness.plan.options import OPTIONS, Options
+from onethrone.harness.plan.options import Options, all_options
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import (
     plan_of,
@@ -40,8 +39,11 @@ if TYPE_CHECKING:
     from onethrone.harness.runs.run import RunOutcome
 
 
-@click.command(cls=GroupedCommand)
-@flags("system", *(keyword for keyword in OPTIONS if keyword != "system"))
+_COMMON = ["--system", "--hosts", "--faults", "--time-limit", "--seed", "--schedule", "--plan", "--set", "--dry-run"]
+
+
+@click.command(cls=GroupedCommand, headings={"Common options": _COMMON})
+@flags("system", *(keyword for keyword in all_options() if keyword != "system"))
 @click.option("--dry-run", is_flag=True, help="Only print what would happen on each host, and when.")
 @ci_options.add_options
 @JSON
@@ -79,7 +81,7 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
         return _dry_run_unloaded(untrusted_plan, schedule, as_json)
     resources = click.get_current_context().with_resource(ExitStack())
     plan, notices = plan_of(options, resources, dry_run=dry_run, default_lab=False)
-    check_allow_context(options, plan.kubernetes.enabled)
+    option_steps.refuse_unused(plan, options)
     if dry_run:
         return _dry_run(plan, as_json, untrusted_plan is not None)
 

@@ -43,7 +43,7 @@ from onethrone.harness.cli.options import (
 )
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan import supplies, warning_policy
-from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.options import Options, plugin_keywords
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.best_effort import report_in, warn_on_error
@@ -136,7 +136,7 @@ class _Options:
     default=1,
     help="On hosts: accept a smaller set of faults once N of its tries have failed.",
 )
-@flags("start_timeout_s", *SAFETY, "allow_context", *POLICY, **SUPPLIES)
+@flags("start_timeout_s", *SAFETY, *plugin_keywords("shrink"), *POLICY, **SUPPLIES)
 @RESULTS
 @JSON
 @QUIET

@@ -14,16 +14,18 @@ from typing import TypeVar
 
 import msgspec
 
+from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.schema import LIMITS
 from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.hosts.provision.registry import is_lab
-from onethrone.harness.plan import custom, latency, left_out, speedup, thresholds, warning_policy
-from onethrone.harness.plan.hosts import address_problems, host_spec
-from onethrone.harness.plan.options import OPTIONS
+from onethrone.harness.plan import custom, keys, latency, left_out, speedup, thresholds, warning_policy
+from onethrone.harness.plan.hosts import address_problems
+from onethrone.harness.plan.options import all_options
+from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.rules import plan_rules
 from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
-from onethrone.harness.systems import conformance, extra_options, notation, registry, services
+from onethrone.harness.systems import conformance, notation, registry, services
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
 from onethrone.nemesis.fault_types.backends import HOST_CLOCK
@@ -31,11 +33,6 @@ from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
 from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.scenarios import SCENARIOS
-from onethrone.plugins.applications.plan import checks as application_checks
-from onethrone.plugins.attach import plan as attach
-from onethrone.plugins.attach.system import SupportsAttach
-from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD
-from onethrone.plugins.kubernetes.plan.schema import table_problems
 
 Server = TypeVar("Server", str, int)
 
@@ -66,7 +63,7 @@ def check(plan: Plan, where: Path | str, keywords: Collection[str] = ()) -> Plan
 
 def raise_option_problems(found: Iterable[Problem], keywords: Collection[str]) -> None:
     """Raises UsageError for the problems in keys that these options set, naming the option instead of the key."""
-    options = {OPTIONS[keyword].flag.key: Option(keyword) for keyword in keywords}
+    options = {all_options()[keyword].flag.key: Option(keyword) for keyword in keywords}
     lines = [
         Message(option, ": ", problem.message)
         for problem in dict.fromkeys(found)
@@ -82,7 +79,7 @@ def _left_out_problems(plan: Plan) -> list[Problem]:
     That happens if the user names a pack's system file directly.
     """
     settings = msgspec.structs.astuple(plan.system_settings) if plan.system_settings else ()
-    values = [settings, plan.attach.start, plan.hosts.power_command, msgspec.to_builtins(plan.applications)]
+    values = [settings, plan.hosts.power_command, msgspec.to_builtins(list(plan.parts))]
     items = left_out.items_in(values, [Path(plan.system)] if notation.is_file(plan.system) else [])
     if not items:
         return []
@@ -94,10 +91,12 @@ def problems(plan: Plan) -> list[Problem]:
     """Returns everything that is wrong with a plan. This loads the system under test."""
     if incomplete := _left_out_problems(plan):
         return incomplete
-    if mistakes := kubernetes_problems(plan):  # the pods cannot be found, so there are no hosts to check
+    all_rules = plan_rules(plan)
+    if mistakes := [problem for rules in all_rules for problem in rules.fatal_problems(plan)]:
         return mistakes
     ensemble = plan.ensemble
     result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
+    result += [problem for part in keys.parts_in(plan.parts) for problem in out_of_range(part)]
     result += [
         Problem("nemesis", "faults", f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")
         for fault_type in plan.nemesis.faults
@@ -128,13 +127,10 @@ def problems(plan: Plan) -> list[Problem]:
             for key, message in voter_problems(
                 members, ensemble.observers, ensemble.groups, ensemble.weights, fewest_members(plan)
             )
-            if key or not registry.is_lease(plan.system)  # which counts its hosts itself
+            if key or not registry.has_other_hosts(plan.system)  # which counts its hosts itself
         ]
-    result += [*_attach_problems(plan), *_compose_problems(plan)]
-    if mistakes := application_checks.problems(plan):  # the system cannot be created with an invalid application
-        result += mistakes
-        plan = plan.replace(applications=None)
-    plan = application_checks.completed(plan)
+    for rules in all_rules:
+        plan = rules.check(plan, result)
     try:
         system = system_of(plan)
     except UsageError as error:
@@ -150,7 +146,7 @@ def limit_problems(plan: Plan) -> Iterator[Problem]:
     for name in (name for name in LIMITS if getattr(plan.limits, name) is not None):
         with contextlib.suppress(UsageError):  # reported as a problem of the system
             profile = system_of(plan).profile()
-            if profile.lease or not (profile.replication or profile.provisional):
+            if profile.election != AMONG_SERVERS or not (profile.replication or profile.provisional):
                 yield Problem(
                     "limits",
                     name,
@@ -188,93 +184,6 @@ def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
                 and not plan.hosts.allow_host_clock
             ):
                 yield Message(f"{fault_type}: this fault needs explicit permission; ", clock_permission.HOW_TO_ALLOW)
-
-
-def _compose_problems(plan: Plan) -> Iterator[Problem]:
-    """Yields a problem if a Compose file is used in a mixed cluster or outside a lab.
-
-    Compose services look each other up by name, and only a lab has a resolver for that.
-    """
-    if any(registry.is_compose(notation.name_in(name)) for name in plan.hosts.systems.values()) or (
-        plan.hosts.systems and registry.is_compose(plan.system)
-    ):
-        yield Problem("hosts", "systems", "cannot be used with a Compose file, which defines what runs on each host")
-    if registry.member_hosts(plan.system) and not is_lab(host_spec(plan.hosts)):
-        yield Problem(
-            "hosts", "", Message("a Compose file can only run in a lab (local test hosts); remove ", Option("hosts"))
-        )
-
-
-def _attach_problems(plan: Plan) -> list[Problem]:
-    """Returns the mistakes in `[attach]`, and the other keys of the plan that cannot be used with running servers."""
-    result = attach.attach_problems(plan.attach)
-    if plan.attach.enabled:
-        if plan.hosts.make or plan.hosts.simulated:
-            result.append(
-                Problem("attach", "", "newly created hosts have no running servers to attach to; use existing hosts")
-            )
-        result += [
-            Problem("ensemble", key, "remove this key; [attach] cannot reconfigure running servers")
-            for key in plan.ensemble.__struct_fields__
-            if getattr(plan.ensemble, key)
-        ]
-        if plan.hosts.systems:
-            result.append(
-                Problem("hosts", "systems", "remove this key; with [attach], all servers must run the same system")
-            )
-        defaults = extra_options.recorded(registry.load(plan.system).Settings())
-        result += [
-            Problem("system", key, "remove this key; [attach] cannot reconfigure running servers")
-            for key, text in extra_options.recorded(plan.system_settings).items()
-            if text != defaults.get(key)
-        ]
-        if registry.is_lease(plan.system):
-            result.append(
-                Problem(
-                    "attach",
-                    "",
-                    "remove this table; Onethrone always starts the lock service and the candidates itself",
-                )
-            )
-        elif not issubclass(registry.load(plan.system), SupportsAttach):
-            result.append(
-                Problem("attach", "", f"cannot attach to {plan.system}; describe the system in a TOML file instead")
-            )
-    return result
-
-
-def kubernetes_problems(plan: Plan) -> list[Problem]:
-    """Returns the mistakes in `[kubernetes]`, and the other keys that conflict with it. It needs no hosts."""
-    if not plan.kubernetes.enabled:
-        return []
-    result = [*table_problems(plan.kubernetes), *_leader_source_problems(plan)]
-    if plan.attach.enabled:
-        result.append(Problem("attach", "", "remove this table; to test running pods, set [kubernetes] namespace"))
-    allowed = HostsPlan(names=plan.hosts.names, ssh=plan.hosts.ssh, directory=plan.hosts.directory)
-    for key, value in msgspec.structs.asdict(allowed).items():
-        if getattr(plan.hosts, key) != value:
-            result.append(Problem("hosts", key, "remove this; on Kubernetes, the pods are the hosts"))
-    fixed = f"remove this; {plan.why_not_configurable}"
-    result += [Problem("ensemble", key, fixed) for key, value in msgspec.structs.asdict(plan.ensemble).items() if value]
-    defaults = extra_options.recorded(registry.load(plan.system).Settings())
-    options = extra_options.recorded(plan.system_settings)
-    return result + [Problem("system", key, fixed) for key, text in options.items() if text != defaults.get(key)]
-
-
-def _leader_source_problems(plan: Plan) -> Iterator[Problem]:
-    """Yields a problem unless a Kubernetes plan has exactly one way to recognize the leader."""
-    has_system = plan.system not in (registry.DEFAULT, registry.LABELED)
-    if [has_system, bool(plan.kubernetes.leader_label), bool(plan.kubernetes.leader_lease)].count(True) != 1:
-        message = (
-            'to say how to recognize the leader, set exactly one of these: system = "NAME" at the top of the plan '
-            '(see `onethrone list systems`), leader_label = "role=primary", or leader_lease = "NAME"'
-        )
-        yield Problem("kubernetes", "", message)
-    elif has_system:
-        starts_itself = registry.is_lease(plan.system) or registry.is_compose(plan.system)
-        if starts_itself or not issubclass(registry.load(plan.system), SupportsAttach):
-            remedy = "use a built-in system, a system file, leader_label or leader_lease"
-            yield Problem("", "system", f"{plan.system} cannot be tested in pods; {remedy}")
 
 
 # ---- hosts, voters ---------------------------------------------------------------------------------------------------
@@ -353,13 +262,12 @@ def unsupported_in_every_role(system: System, impossible: Mapping[str, Mapping[s
     """Returns the fault types that the run cannot inject, each with the reason.
 
     `impossible` maps each host to its unsupported fault types and their reasons. A type is unsupported for a role if
-    any host in that role lacks it. In a lease test, it is enough that either the lock service or the candidates support
-    it.
+    any host in that role lacks it. It is enough that one role supports it.
     """
-    candidates = system.profile().candidates
-    by_role: dict[bool, dict[str, str]] = {}
+    host_roles = system.profile().host_roles
+    by_role: dict[str | None, dict[str, str]] = {}
     for host, reasons in impossible.items():
-        by_role.setdefault(host in candidates, {}).update(reasons)
+        by_role.setdefault(host_roles.get(host), {}).update(reasons)
     roles = list(by_role.values())
     return {
         fault_type: why
@@ -379,10 +287,7 @@ def _server_problems(system: System, plan: Plan) -> list[Problem]:
     refused = unsupported_in_every_role(
         system, {host: system.server(host).unsupported_faults for host in host_names(plan)}
     )
-    if plan.kubernetes.enabled:
-        refused |= plan.kubernetes.pod_traits.unsupported
-    else:
-        refused[DELETE_POD] = "only a run on Kubernetes has pods ([kubernetes] in a plan); use stop instead"
+    refused |= platform_traits(plan).unsupported_faults
     return [
         Problem("nemesis", "faults", f"{fault_type}: {refused[fault_type]}")
         for fault_type in plan.nemesis.faults
@@ -397,7 +302,7 @@ def has_changing_members(plan: Plan, system: System) -> bool:
 
 def why_fixed_members(plan: Plan, system: System) -> str | None:
     """Returns the reason why a run of this plan cannot have membership changes, or None if it can."""
-    if plan.is_attached:
+    if not platform_traits(plan).manages_servers:
         return MembershipFaultType.not_attached
     if plan.hosts.simulated:
         return "simulated runs do not support membership changes"
@@ -410,8 +315,8 @@ def why_fixed_members(plan: Plan, system: System) -> str | None:
 def why_no_membership(system: System, host: str) -> str | None:
     """Returns the reason why this host's server does not support membership changes, or None if it does."""
     profile = system.profile()
-    if profile.candidates:
-        return "lease tests do not support membership changes"
+    if profile.why_fixed_members:
+        return profile.why_fixed_members
     if profile.features.many_leaders:
         return (
             f"{profile.name} elects a leader per group, and membership changes are supported only with a single group"
@@ -423,8 +328,8 @@ def why_no_membership(system: System, host: str) -> str | None:
 
 def _role_problems(profile: Profile, plan: Plan) -> Iterator[str]:
     """Yields what is wrong with the system's witnesses, learners and delayed replicas on the plan's hosts."""
-    # The members of a Compose file are only a guess until its first boot, and a lock service may have a single server.
-    if profile.provisional or profile.lease:
+    # Provisional members are only a guess. And if the servers only support the election, a single one may do.
+    if profile.provisional or profile.election != AMONG_SERVERS:
         return
     roles, hosts = profile.roles, host_names(plan)
     declared = {"witnesses": roles.witnesses, "learners": roles.learners, "delayed_replicas": list(roles.delays_s)}
@@ -453,7 +358,7 @@ def _system_problems(system: System, plan: Plan) -> list[Problem]:
     if plan.hosts.spares and (why := why_fixed_members(plan, system)):
         result.append(Problem("hosts", "spares", f"spare hosts cannot be used: {why}"))
     # In the user's own system file, `start` decides who votes, so `observers` is a declaration like its `learners`.
-    is_own_file = registry.file_of(plan.system) and not (registry.is_installed_file(plan.system) or profile.lease)
+    is_own_file = registry.file_of(plan.system) and not (registry.is_installed_file(plan.system) or profile.host_roles)
     if plan.ensemble.observers and not (profile.features.observers or (is_own_file and not profile.replication)):
         result.append(Problem("ensemble", "observers", f"{profile.name} does not support observers"))
     result += [Problem("", "system", message) for message in _role_problems(profile, plan)]

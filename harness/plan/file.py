@@ -9,19 +9,24 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan import checks, original_system, supplies, toml_document, trust
+from onethrone.harness.plan import (
+    checks,
+    key_files,
+    keys,
+    original_system,
+    supplies,
+    system_inputs,
+    toml_document,
+    trust,
+)
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
+from onethrone.harness.plan.system_inputs import inputs_of
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import SystemSettings
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import KeyPath, Problem
-from onethrone.plugins.applications.plan import files as application_files
-from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
-from onethrone.plugins.leases.systems import file as system_file
-from onethrone.plugins.system_files import schema
 
 _VOTERS = ("observers", "groups", "weights")
 
@@ -76,7 +81,7 @@ def load(
     admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
     admitted = supplies.completed_plan(admitted, path.parent, supplied)
     plan = toml_document.decode(admitted, Plan, problems)
-    plan = plan.replace(applications=application_files.all_loaded(plan.applications, path.parent, problems))
+    plan = plan.replace(parts=key_files.loaded(plan.parts, path.parent, problems))
     if problems:
         others = independent_problems(problems, checks.problems(plan))
         toml.raise_problems(
@@ -95,12 +100,12 @@ def _with_paths(plan: Plan, path: Path) -> Plan:
     return plan.replace(
         hosts=msgspec.structs.replace(plan.hosts, ssh_config=absolute(plan.hosts.ssh_config)),
         nemesis=msgspec.structs.replace(plan.nemesis, schedule=absolute(plan.nemesis.schedule)),
-        kubernetes=plan.kubernetes.with_paths(here),
+        parts=key_files.with_paths(plan.parts, here),
     )
 
 
 def save(plan: Plan, path: Path) -> None:
-    """Writes a plan, and copies the files of its system, applications and manifests next to it.
+    """Writes a plan, and copies the files of its system and of the plug-ins' keys next to it.
 
     The plan is sealed, so it is trusted for this user from now on (`trust.write`). Raises OSError.
     """
@@ -116,32 +121,29 @@ def save(plan: Plan, path: Path) -> None:
         }
         hosts = msgspec.structs.replace(plan.hosts, systems=by_host)
         plan = plan.replace(system=copy.name, system_settings=settings, hosts=hosts)
-    plan = plan.replace(applications=application_files.with_copies(plan.applications, path.parent))
-    plan = plan.replace(kubernetes=kubernetes_copies.with_copies(plan.kubernetes, path.parent))
+    plan = plan.replace(parts=key_files.with_copies(plan.parts, path.parent))
     trust.write(path, plan.to_toml())
 
 
 def copy_system(system: str, settings: SystemSettings | None, folder: Path) -> str:
-    """Copies a lease test's or a Compose system's files into `folder`, and returns the path of the new system file.
+    """Copies a system file that decides its own hosts into `folder`, and returns the path of the copy.
 
-    Any other system is returned unchanged. The copy is needed because the system file for `--candidate` is temporary,
-    and because the user may edit a candidate while it is being tested. Raises OSError.
+    Any other system is returned unchanged. The copy is needed because such a file is often temporary, and because the
+    user may edit its programs while they are being tested. Raises OSError.
     """
-    if not (registry.is_lease(system) or registry.is_compose(system)):
+    if not registry.sets_hosts(system):
         return system
     folder.mkdir(parents=True, exist_ok=True)
     copy = folder.resolve() / Path(system).name
     values = msgspec.structs.asdict(settings or registry.load(system).Settings())
     _copy(Path(system), copy, values)
-    store = system_file.compose_store(Path(system), values)
-    if compose := schema.compose_file_of(Path(store.name)) if store else schema.compose_file_of(Path(system), values):
-        compose_file.export_secrets(compose_file.read(compose))
+    inputs_of(system).export_secrets(Path(system), values)
     return str(copy)
 
 
 def _copy(system: Path, target: Path, settings: dict[str, Any]) -> None:
     """Copies a system file and the files that it names to `target`, and records where the original is."""
-    system_file.copy(system, target, settings)
+    system_inputs.copy(system, target, settings)
     original_system.write_note(original_system.find_original(system, settings), target)
 
 
@@ -162,10 +164,10 @@ def _may_follow_from(key_path: KeyPath, key: KeyPath) -> bool:
         key_path, key = key_path[1:], key[1:]
     if key_path == key:
         return True
-    if key_path[:1] == ("kubernetes",) and key[:1] in (("kubernetes",), ("system",)):
-        return True
-    if key == ("system",) and key_path[:1] in (("attach",), ("limits",)):
-        return True  # these tables were checked against the default system, which supports neither
+    if key_path and key_path[0] in keys.declared() and key[:1] in (key_path[:1], ("system",)):
+        return True  # a plug-in checks its table as a whole, and against the system
+    if key == ("system",) and key_path[:1] == ("limits",):
+        return True  # it was checked against the default system, which has no limits
     is_hosts_key = key[:1] == ("hosts",)
     is_voters_key = key[:1] == ("ensemble",) and key[-1] in ("ensemble", *_VOTERS)
     if key_path == ("hosts",):

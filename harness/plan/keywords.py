@@ -9,7 +9,7 @@ from os import PathLike
 from typing import Any, Literal, get_args, get_origin
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.plan.options import Declaration, declarations
+from onethrone.harness.plan.options import Declaration, Options, all_options, declarations
 from onethrone.harness.util.formats.toml import did_you_mean
 
 _NOUNS: dict[object, str] = {
@@ -27,7 +27,7 @@ _NOUNS: dict[object, str] = {
 
 def check_keywords(values: Mapping[str, object], keywords: type) -> None:
     """Raises UsageError, with a line per problem, unless the values match the TypedDict `keywords`. None is allowed."""
-    hints = declarations(keywords)
+    hints = all_options() if keywords is Options else declarations(keywords)
     problems = [problem for key, value in values.items() if (problem := _problem(key, value, hints))]
     if problems:
         raise UsageError("\n".join(problems))

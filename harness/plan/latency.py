@@ -46,7 +46,7 @@ def problems(plan: NemesisPlan, profile: Profile) -> Iterator[Problem]:
         yield Problem(
             "nemesis", "latency_s", "cannot be combined with `never`, because the latency applies to every host"
         )
-    detection_s = min(profile.timing.silence_s, profile.lease_time_s / 4 or profile.timing.silence_s)
+    detection_s = min(profile.timing.silence_s, profile.renewal_s or profile.timing.silence_s)
     if _longest_s(plan) > SHARE_MAX * detection_s:
         yield Problem(
             "nemesis",

@@ -1,7 +1,7 @@
 """The markers that replace the files and secrets that `onethrone pack` left out of a pack.
 
 A run's *inputs* are what is needed to repeat it: the plan, the copies of the files of its system and
-applications, and the generated test.  In a pack, an input has a marker wherever something is missing:
+its keys, and the generated test.  In a pack, an input has a marker wherever something is missing:
 
     settings.password = "<left-out secret password>"
     programs.node_modules.upload = "<left-out file node_modules>"
@@ -24,15 +24,13 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from onethrone.harness.plan import key_files
 from onethrone.harness.systems import notation
 from onethrone.harness.util.filesystem import files, saved_copies
-from onethrone.plugins.applications.plan.schema import COPIES
 
 FILE, SECRET, NUMBER = "file", "secret", "number"
 """The kinds of item.  FILE includes folders, and NUMBER is a secret setting that is not a string."""
 MARKER = re.compile(r'<left-out (file(?= )|(?:secret|number)(?= [a-z0-9_]+>)) ([^<>"\\\x00-\x1f]{1,300})>')
-TEST_APPLICATIONS = "application-*.toml"
-"""The application files next to a generated test that runs saved copies."""
 DEPTH_MAX = 12
 """The nesting depth at which searches stop. Our own inputs are never deeper, but a hostile one may be."""
 
@@ -90,32 +88,13 @@ def systems_of(plan: dict[str, Any]) -> list[Path]:
     return [Path(file) for name in names if isinstance(name, str) and (file := notation.file_in(name))]
 
 
-def applications_of(plan: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the `[[applications]]` tables of a plan or a campaign's target, skipping whatever is not a table."""
-    tables = plan.get("applications")
-    return [table for table in tables if isinstance(table, dict)] if isinstance(tables, list) else []
-
-
-def files_in(application: dict[str, Any]) -> dict[str, str]:
-    """Returns an application's `files` (name -> path), without the placeholders for files that a pack omitted."""
-    table = application.get("files")
-    entries = table.items() if isinstance(table, dict) else ()
-    return {name: path for name, path in entries if isinstance(path, str) and not MARKER.search(path)}
-
-
-def make_files_absolute(application: dict[str, Any], folder: Path) -> None:
-    """Resolves the paths in an application's `files` table against `folder`, in place."""
-    for name, path in files_in(application).items():
-        application["files"][name] = os.path.normpath(folder.resolve() / path)
-
-
 def owners_of_copies(plan: dict[str, Any]) -> list[Path]:
-    """Returns the paths to pass to `files_of` to find a plan's saved files: its system files, and a made-up path.
+    """Returns the paths to pass to `files_of` to find a plan's saved files: its system files, and made-up paths.
 
-    The applications' copies are in `applications.files`, as if they belonged to a system file `applications.toml`.
+    A plan key's copies are in a folder `NAME.files`, as if they belonged to a system file `NAME.toml`.
     """
-    folders = [Path(path).parent for table in applications_of(plan) for path in files_in(table).values()]
-    stand_ins = [folder.with_suffix(notation.FILE) for folder in folders if folder.name == COPIES]
+    folders = [folder for handler in key_files.of_keys(plan) for folder in handler.copy_folders(plan)]
+    stand_ins = [folder.with_suffix(notation.FILE) for folder in folders]
     return list(dict.fromkeys([*systems_of(plan), *stand_ins]))
 
 

@@ -10,12 +10,14 @@ An option is one entry of `Options`.  Everything else follows from it:
     the key        the option replaces this key of the plan, so it is saved with the run (`harness.runs.options`)
     trust          a string under that key is unsafe in an untrusted plan, unless it matches `Flag.data` (`trust`)
 
+Plug-ins declare theirs as `onethrone.declarations.options.PluginOption`.
 Every command imports this module, so it imports little.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import math
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from os import PathLike
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict, get_args, get_origin, get_type_hints
@@ -24,6 +26,9 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.checker.text import synonyms
+from onethrone.declarations.options import OptionGroup, PluginOption
+from onethrone.declarations.plan_keys import ANY_TEXT
+from onethrone.extension import ExtensionPoint
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.nemesis import SEED_MAX
 
@@ -47,7 +52,8 @@ Latency = Annotated[float, Meta(ge=0.001, le=60)]
 Jitter = Annotated[float, Meta(ge=0, le=60)]
 Speedup = Annotated[float, Meta(ge=1, le=1000)]
 StrPath = str | PathLike[str]
-ApplicationSpec = StrPath | Mapping[str, Any]
+OptionValues = Mapping[str, Any]
+"""The options that a user has given, by keyword: those in `Options`, and those of plug-ins."""
 ScheduleData = Sequence[Mapping[str, Any]] | Mapping[str, Any]
 
 
@@ -174,7 +180,6 @@ class LimitsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The longest time for which two primaries may both accept writes."""
 
 
-ANY_TEXT = r"(?s:.*)"
 _INSTALLED_NAME = r"[\w.-]+"
 
 HOSTS_HELP = (
@@ -217,7 +222,9 @@ class RunOptions(TypedDict, total=False):
     ]
     hosts: Annotated[
         str | Sequence[str],
-        Flag(f"{HOSTS_HELP} Default for a Compose file or --candidate: a lab.", "lab:N|containers:N|A,B,C"),
+        Flag(
+            f"{HOSTS_HELP} Default: a lab, if the system decides how many hosts it needs.", "lab:N|containers:N|A,B,C"
+        ),
     ]
     spares: Annotated[
         int,
@@ -245,13 +252,6 @@ class RunOptions(TypedDict, total=False):
         bool,
         Flag(
             "Allow faults on hosts that Onethrone did not create. This confirms that you have the owner's permission."
-        ),
-    ]
-    allow_context: Annotated[
-        str,
-        Flag(
-            "Run a plan with a [kubernetes] table on this kubeconfig context, instead of the plan's. This confirms "
-            "that you may start privileged pods and inject faults on that cluster."
         ),
     ]
     trust: Annotated[
@@ -429,14 +429,12 @@ class RunOptions(TypedDict, total=False):
             data=_INSTALLED_NAME,
         ),
     ]
-    application: Annotated[
-        ApplicationSpec | Sequence[ApplicationSpec],
+    plugins: Annotated[
+        Sequence[str],
         Flag(
-            "Also test how your own application handles the failovers. Pass a URL to request, a TOML file that "
-            "describes the requests, or a command that starts a client program. `none` ignores the applications "
-            "set in a plan or a saved run.",
-            "URL|FILE|COMMAND",
-            key="applications",
+            "Use this installed plug-in, even though the system, the faults and the other options do not need it.",
+            key="plugins",
+            data=_INSTALLED_NAME,
         ),
     ]
     rate: Annotated[
@@ -454,56 +452,11 @@ class RunOptions(TypedDict, total=False):
         str,
         Flag("Save the run in this subfolder of the results. Default: the system's name.", key="name", data=ANY_TEXT),
     ]
-    store: Annotated[
-        StrPath,
-        Flag(
-            "The lock service that your program uses, such as etcd, patroni or a Compose file "
-            "(see `onethrone list stores`).",
-            "STORE",
-        ),
-    ]
-    candidate: Annotated[
-        str,
-        Flag(
-            "The command that starts your program. Several copies (the candidates) compete for a lock, and each must "
-            "keep printing the word ACT while it is the leader. Files named in the command are copied to the hosts. "
-            "The command may begin with the name of a container image, such as ghcr.io/me/operator:1.2.",
-            "COMMAND",
-        ),
-    ]
-    lease_time_s: Annotated[
-        float,
-        Meta(ge=0.1, le=3600),
-        Flag(
-            "The lock's lease duration (TTL), which your program receives as ONETHRONE_LEASE_S. Default: a typical "
-            "value for the lock service.",
-            "15s",
-        ),
-    ]
-    stores: Annotated[
-        int, Meta(ge=1, le=9), Flag("Run the lock service on N hosts. Default: 1, or 3 for a replicated database.")
-    ]
-    pypi: Annotated[
-        Sequence[str],
-        Flag(
-            "Install this Python package for the command in --candidate or --application. With --candidate, "
-            "`onethrone bisect` varies the version of the first package.",
-            "NAME[==VERSION]",
-        ),
-    ]
     upload: Annotated[
         Sequence[StrPath],
         Flag(
             "Copy this file or folder to the working directory of the command in --candidate or --application. When "
             "you repeat a run from a zip file made by `onethrone pack`, use this to add files that the zip lacks."
-        ),
-    ]
-    probe: Annotated[
-        str,
-        Flag(
-            "A command that tells Onethrone who the leader is, for programs that cannot print ACT. It runs repeatedly "
-            "on each host, and must exit with 0 only while that host's candidate is the leader.",
-            "COMMAND",
         ),
     ]
     bug: Annotated[
@@ -532,8 +485,8 @@ class Options(RunOptions, total=False):
 
     Some also accept Python objects: `settings` takes a dict, `hosts` and `faults` take a list, `schedule` takes a list
     of faults or a whole schedule as a dict, and `guarantees` takes functions. `workload` takes a subclass of `Client`,
-    or None for no clients. `application` takes one value or a list, and also a dict with the keys of an application
-    file. Without `hosts`, Onethrone creates a lab (local test hosts made of Linux namespaces) of the right size.
+    or None for no clients. Without `hosts`, Onethrone creates a lab (local test hosts made of Linux namespaces) of the
+    right size. Plug-ins add more keywords, which `onethrone run --help` lists as flags.
     """
 
     system: Annotated[
@@ -572,3 +525,46 @@ def _declaration(hint: Any) -> Declaration:
 
 
 OPTIONS = declarations(Options)
+"""The core's options. `all_options` adds those of the plug-ins."""
+
+OPTION_GROUPS: ExtensionPoint[OptionGroup] = ExtensionPoint("options")
+
+
+def plugin_options() -> dict[str, PluginOption]:
+    """Returns the options of all installed plug-ins, by keyword."""
+    found: dict[str, PluginOption] = {}
+    for _, group in OPTION_GROUPS.installed():
+        found |= {option.keyword: option for option in group.options if option.keyword not in {*OPTIONS, *found}}
+    return found
+
+
+def all_options() -> dict[str, Declaration]:
+    """Returns the options of the core and of all installed plug-ins, by keyword."""
+    return OPTIONS | {keyword: _from_plugin(option) for keyword, option in plugin_options().items()}
+
+
+def _from_plugin(option: PluginOption) -> Declaration:
+    least, most = option.range or ((-math.inf, math.inf) if option.type in (int, float) else (None, None))
+    return Declaration(option.type, least, most, Flag(option.help, option.metavar, option.key))
+
+
+def plugin_keywords(command: str) -> list[str]:
+    """Returns the options that plug-ins add to a command other than `run`."""
+    return _keywords(group for _, group in OPTION_GROUPS.installed() if command in group.commands)
+
+
+def system_keywords() -> list[str]:
+    """Returns the options that can describe the system under test instead of --system."""
+    return _keywords(group for _, group in OPTION_GROUPS.installed() if group.names_system)
+
+
+def plugins_reading(options: OptionValues) -> list[str]:
+    """Returns the plug-ins that read any of the given options."""
+    given = {keyword for keyword, value in options.items() if value is not None and value is not False}
+    return [plugin for plugin, group in OPTION_GROUPS.installed() if given.intersection(_keywords([group]))]
+
+
+def _keywords(groups: Iterable[OptionGroup]) -> list[str]:
+    known = all_options()
+    names = [name for group in groups for name in (*(option.keyword for option in group.options), *group.also_reads)]
+    return [name for name in dict.fromkeys(names) if name in known]

@@ -29,15 +29,12 @@ import msgspec
 
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import Message, Option, Text, joined
-from onethrone.harness.plan import custom
+from onethrone.harness.plan import custom, key_files, system_inputs
 from onethrone.harness.plan.schema import Plan, host_names, system_of
+from onethrone.harness.plan.system_inputs import inputs_of
 from onethrone.harness.systems import notation
 from onethrone.harness.util import masking
 from onethrone.harness.util.filesystem import files, provenance, saved_copies
-from onethrone.plugins.applications.plan import files as application_files
-from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.leases.systems.file import store_file
-from onethrone.plugins.system_files import schema, sources
 
 
 class Original(msgspec.Struct, frozen=True):
@@ -51,7 +48,7 @@ class Original(msgspec.Struct, frozen=True):
     digests: dict[str, str]
     """The hash of each copied file, as it was when it was copied."""
     environment: dict[str, str]
-    """The harmless variables that a Compose file took from the shell, or from settings."""
+    """The harmless variables that its files took from the shell, or from settings."""
 
 
 class _Note(msgspec.Struct, frozen=True):
@@ -73,7 +70,7 @@ def find_original(
 ) -> Original | None:
     """Returns the original of a system file, or None if it has no trusted original on this machine.
 
-    `variables` are the variables of its Compose file that the user has set. Raises UsageError.
+    `variables` are the variables in its files that the user has set. Raises UsageError.
     """
     note = files.read_record(saved_copies.folder_of(system) / saved_copies.ORIGINAL, _Note)
     note = note if note and note == note.sealed() else None
@@ -124,25 +121,22 @@ def build_original(
         options: The keyword arguments that produce this system file.
         needed: The files that must exist in `folder` to use the options again.
         settings: The system's settings.
-        variables: The variables of its Compose file that the user has set.
+        variables: The variables in its files that the user has set.
 
     Raises:
         UsageError: A file cannot be read or is invalid.
     """
     system = system.parent.resolve() / system.name
     descriptions = {system: settings}
-    if store := store_file(schema.document_of(system), system, settings):
-        descriptions[Path(store.name)] = notation.settings_table(store.settings)
+    for nested in system_inputs.nested_in(str(system), settings):
+        descriptions[Path(nested.name)] = notation.settings_table(nested.settings)
     copied = [path for path in descriptions if path != system or "system" in options]
     environment: dict[str, str] = {}
     for path, values in descriptions.items():
-        copied += [saved_copies.find(path, name) for name in sources.names(schema.document_of(path), values)]
-        if compose := schema.compose_file_of(path, values):
-            project = compose_file.read(compose, variables)
-            copied += [compose, *(Path(source, name) for source, tree in project.copy.trees.items() for name in tree)]
-            # Compose mounts an empty folder in place of a file that is gone.
-            needed = needed + [os.path.relpath(mount, folder) for mount in project.copy.trees if os.path.isfile(mount)]
-            environment |= {**project.from_shell, **(variables or {})}
+        sources = inputs_of(path).sources(path, values, variables)
+        copied += sources.copied
+        needed = needed + [os.path.relpath(file, folder) for file in sources.needed]
+        environment |= sources.environment
     digests = {os.path.relpath(path, folder): _digest(path) for path in copied}
     return Original(str(folder), options, needed, digests, environment)
 
@@ -180,16 +174,10 @@ def notices(plan: Plan) -> Iterator[Text]:
         system = system_of(plan)
         for host in host_names(plan):
             live += [program.upload for program in system.server(host).needed_programs if program.upload]
-    paths = [path for application in plan.applications or () for path in application.files.values()]
-    if any(map(application_files.is_copy, paths)):
-        yield "using the saved copy of the application's files"
-        live += [path for path in paths if not application_files.is_copy(path)]
-    if changed := list(application_files.changed_files(plan.applications or ())):
-        yield Message(
-            f"warning: the saved copy does not include your changes to {join_with_and(changed)}; ",
-            "to test them, repeat the run with ",
-            Option("application"),
-        )
+    for handler in key_files.of_parts(plan.parts):
+        more, uncopied = handler.rerun_notices(plan.parts)
+        yield from more
+        live += uncopied
     if live:
         yield f"using the current version of {join_with_and(list(dict.fromkeys(live)))}, because the run saved no copy"
 

@@ -12,7 +12,8 @@ from typing import TypeAlias
 
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.extension import ExtensionPoint
-from onethrone.harness.plan.schema import Plan, named_plugins
+from onethrone.harness import Option, Text, UsageError
+from onethrone.harness.plan.model import Plan, named_plugins
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,6 +26,7 @@ class PlatformTraits:
         location: Where the run takes place, as in "testing etcd on LOCATION". Empty if the hosts' names say that.
         provides_hosts: Whether it supplies the hosts itself, for one run at a time, instead of `[hosts]`.
         check_options: If it provides hosts, the options with which `onethrone run` checks them without a run.
+        hosts_refusal: If it provides hosts, the error and its remedy for the option --hosts.
         manages_servers: Whether Onethrone configures and starts the servers. If not, it finds them running.
         why_not_configurable: Unless Onethrone manages the servers, the reason why it cannot change their settings.
         has_service_hosts: Whether the system's supporting services get hosts of their own.
@@ -39,6 +41,7 @@ class PlatformTraits:
     location: str = ""
     provides_hosts: bool = False
     check_options: str = "--dry-run"
+    hosts_refusal: tuple[Text, Text] = ("this plan's platform provides the hosts", "Remove this option.")
     manages_servers: bool = True
     why_not_configurable: str = ""
     has_service_hosts: bool = True
@@ -59,3 +62,11 @@ def platform_traits(plan: Plan) -> PlatformTraits:
         if traits := loaders.traits()(plan):
             return traits
     return PlatformTraits()
+
+
+def refuse_other_hosts(plan: Plan) -> None:
+    """Raises UsageError, for the option --hosts, if the plan's platform provides the hosts."""
+    traits = platform_traits(plan)
+    if traits.provides_hosts:
+        message, remedy = traits.hosts_refusal
+        raise UsageError(message, where=Option("hosts"), remedy=remedy)

@@ -18,7 +18,7 @@ Example: with Sentinel's `down-after-milliseconds` at 1800000, the error begins 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -26,8 +26,9 @@ import msgspec
 from onethrone.checker.live.watch import PAST_DEADLINE
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.plan.options import WEEK_S
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, own_settings, system_of, time_limit_s
-from onethrone.harness.systems import timeouts
+from onethrone.harness.systems import registry, timeouts
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import HasOtherSettings, NumericSetting
@@ -68,7 +69,7 @@ def explanation(plan: Plan, system: System) -> str:
         effect = f"a default run would last {durations.text(times.run_s)}"
     else:
         effect = f"the run may wait {durations.text(times.wait_s)} for the cluster to recover from a single fault"
-    causes = _slow_settings(plan, system) or _long_times(system.profile())
+    causes = _slow_settings(plan, system) or _long_times(system.profile(), _time_names(plan))
     return f"{effect}, because {join_names(causes)}"
 
 
@@ -99,7 +100,7 @@ def warnings(plan: Plan, system: System) -> list[str]:
 def _times(plan: Plan, system: System) -> _Times:
     """Returns the default length of a run and its longest wait for recovery, ignoring the plan's time limit."""
     # The user's deadline replaces the system's. A longer one is ignored here, since no timeout caused it.
-    failover = "failover" if system.profile().lease else "convergence"
+    failover = system.profile().election.failover_guarantee
     own_s = {failover: plan.deadlines.convergence_s, "stepping-down": plan.deadlines.stepping_down_s}
     deadlines_s = [
         min(deadline_s, own_s.get(name) or deadline_s) for name, deadline_s in _deadlines_s(system.profile()).items()
@@ -138,24 +139,27 @@ def _numeric_settings(plan: Plan, system: System) -> Iterator[NumericSetting]:
     """Yields each numeric setting of the system, with a function that creates the system with another value for it."""
     if isinstance(own := unwrapped(system), HasOtherSettings):
         yield from own.other_settings()
-    if plan.is_attached:  # the servers' own settings have replaced the plan's
+    if not platform_traits(plan).manages_servers:  # the servers' own settings have replaced the plan's
         return
     settings = own_settings(plan)
 
     def system_with(key: str, value: float) -> System:
         return system_of(plan.replace(system_settings=msgspec.structs.replace(settings, **{key: value})))
 
-    names = {"lease_s": f"lease_s ({Option('lease_time_s')})"} if system.profile().lease else {}
-    yield from timeouts.numeric_settings(msgspec.structs.asdict(settings), system_with, names)
+    yield from timeouts.numeric_settings(msgspec.structs.asdict(settings), system_with, _time_names(plan))
 
 
-def _long_times(profile: Profile) -> list[str]:
+def _time_names(plan: Plan) -> Mapping[str, str]:
+    loader = registry.loader_of(plan.system)
+    return loader.time_names if loader else {}
+
+
+def _long_times(profile: Profile, names: Mapping[str, str]) -> list[str]:
     """Describes the long timeouts and deadlines in a profile, each as "KEY is DURATION" with its system file key."""
     timeout_s = profile.timing.detect_s
-    times_s = {"[lease] duration_s" if profile.lease else "detect_s": timeout_s}
+    times_s = {names.get("detect_s", "detect_s"): timeout_s}
     for guarantee, deadline_s in _deadlines_s(profile).items():
         if deadline_s > DERIVED_TIMEOUTS * timeout_s:
-            of_store = profile.lease and guarantee == "convergence"
-            times_s["the lock service's failover deadline" if of_store else f"[guarantees] {guarantee}"] = deadline_s
+            times_s[names.get(guarantee, f"[guarantees] {guarantee}")] = deadline_s
     least_s = min(LONG_S, max(times_s.values()))
     return [f"{key} is {durations.text(time_s)}" for key, time_s in times_s.items() if time_s >= least_s]

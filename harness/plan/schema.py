@@ -31,43 +31,32 @@ import contextlib
 import math
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any
+from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.model.schema import KnownLimit
-from onethrone.extension import NO_PARTS, Parts, require
+from onethrone.extension import require
 from onethrone.harness import UsageError
-from onethrone.harness.plan import keys, toml_document
+from onethrone.harness.plan import written_schedule
 from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
+from onethrone.harness.plan.model import Plan as Plan  # noqa: PLC0414 - part of this module's interface
+from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.options import (
-    DeadlinesPlan,
-    EnsemblePlan,
-    LimitsPlan,
     NemesisPlan,
-    Seed,
-    TimePlan,
-    WorkloadPlan,
 )
-from onethrone.harness.systems import mixed, notation, registry, thresholds, timeouts
+from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.rules import plan_rules
+from onethrone.harness.systems import mixed, registry, thresholds, timeouts
 from onethrone.harness.systems.interface import Ensemble, EventLines, Node, System, SystemSettings
 from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
+from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.injector.network.resolver import name_of
-from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.targets import ClusterView
 from onethrone.plugins.applications import proxies
-from onethrone.plugins.applications.plan.hosts import with_applications
-from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
-from onethrone.plugins.attach.plan import AttachPlan, attach_of
-from onethrone.plugins.images.plan import images_of
-from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan, kubernetes_of
-from onethrone.plugins.kubernetes.systems.in_pods import InPods
-from onethrone.plugins.kubernetes.systems.labeled import CompletedSettings, LabeledSettings
-from onethrone.plugins.pypi.plan import packages_of
-from onethrone.plugins.pypi.pypi import Resolution
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
 """The minimum default length of a run with shortened timeouts, in seconds and in failure detection times.
@@ -76,118 +65,24 @@ This is long enough that creating the lab and checking the run add little, and t
 no elections would be tested."""
 
 
-class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A run, before it happens."""
-
-    name: str = ""
-    """The subfolder of the results in which the run is saved. Default: the system's name."""
-    seed: Seed = 0
-    """The random seed that generates the faults. Default: a new seed for each run, or 0 with a written schedule."""
-    system: str = registry.DEFAULT
-    """The system under test."""
-    system_settings: SystemSettings | None = None
-    """The system's own settings; None where all of them are its defaults."""
-    guarantees: tuple[str, ...] | None = None
-    """Custom guarantees to check, as FILE.py:NAME (`harness.plan.custom`)."""
-    known_limits: tuple[KnownLimit, ...] | None = None
-    """The gray failures, such as a one-way partition, that are known to cause an outage in this system. An outage
-    during a listed failure is a warning, and does not fail the run."""
-    fail_on: tuple[str, ...] | None = None
-    """The codes of the warnings that fail a run, or "all"."""
-    accept: tuple[str, ...] | None = None
-    """The codes of the warnings that are expected, or "all". They are listed, but do not change the verdict."""
-    plugins: tuple[str, ...] | None = None
-    """Plug-ins to use even though nothing else in the plan names them, such as one that only adds a guarantee."""
-    hosts: HostsPlan = HostsPlan()
-    parts: Parts = NO_PARTS
-    """The values of the keys that plug-ins add (`harness.plan.keys`)."""
-    ensemble: EnsemblePlan = EnsemblePlan()
-    time: TimePlan = TimePlan()
-    nemesis: NemesisPlan = NemesisPlan()
-    workload: WorkloadPlan = WorkloadPlan()
-    deadlines: DeadlinesPlan = DeadlinesPlan()
-    limits: LimitsPlan = LimitsPlan()
-
-    @property
-    def is_attached(self) -> bool:
-        """True if something other than Onethrone starts the servers: their owner, or the kubelet."""
-        return self.attach.enabled or self.kubernetes.enabled
-
-    @property
-    def why_not_configurable(self) -> str:
-        """The reason why the settings of attached servers cannot be changed."""
-        if self.kubernetes.enabled:
-            return "the servers' settings come from your manifests or chart, and can only be changed there"
-        return "[attach] cannot reconfigure running servers"
-
-    @property
-    def attach(self) -> AttachPlan:
-        """Use `attach_of`."""
-        return attach_of(self)
-
-    @property
-    def kubernetes(self) -> KubernetesPlan:
-        """Use `kubernetes_of`."""
-        return kubernetes_of(self)
-
-    @property
-    def applications(self) -> tuple[ApplicationPlan, ...] | None:
-        """Use `applications_of`."""
-        return applications_of(self) or None
-
-    @property
-    def images(self) -> tuple[str, ...] | None:
-        """Use `images_of`."""
-        return images_of(self) or None
-
-    @property
-    def packages(self) -> tuple[Resolution, ...] | None:
-        """Use `packages_of`."""
-        return packages_of(self) or None
-
-    def replace(self, **changes: Any) -> Plan:
-        """Returns a copy of the plan with these top-level keys changed. They may be keys of plug-ins."""
-        own = {key: value for key, value in changes.items() if key in self.__struct_fields__}
-        others = {key: value for key, value in changes.items() if key not in own}
-        own[keys.FIELD] = keys.with_values(own.get(keys.FIELD, self.parts), others)
-        return msgspec.structs.replace(self, **own)
-
-    def with_part(self, part: keys.PlanPart) -> Plan:
-        """Returns a copy of the plan with another value for a plug-in's key."""
-        return self.replace(parts=self.parts.including(part))
-
-    def with_key(self, key: str, value: object) -> Plan:
-        """Returns a copy of the plan with another value for a key such as "seed" or "nemesis.faults"."""
-        table, _, name = key.rpartition(".")
-        if not table:
-            return self.replace(**{name: value})
-        old = getattr(self, table) if table in self.__struct_fields__ else keys.value_in(self.parts, table)
-        return self.replace(**{table: msgspec.structs.replace(old, **{name: value})})
-
-    def limited(self, limits: Limits) -> Plan:
-        """Returns the plan with these safety limits combined with its own. The result is never less strict."""
-        both = Limits(self.nemesis.max_down, self.nemesis.never).combined(limits)
-        return self.with_key("nemesis.max_down", both.max_down).with_key("nemesis.never", both.never)
-
-    def to_toml(self) -> str:
-        """Returns the plan as TOML text, including default values."""
-        return toml_document.dumps(self)
-
-
-def named_plugins(plan: Plan) -> tuple[str, ...]:
-    """Returns the plug-ins that the plan's systems and keys name. Unlike `plugins_of`, this creates no system."""
-    systems = [plan.system, *map(notation.name_in, plan.hosts.systems.values())]
-    names = [name for system in systems for name in registry.plugins_of(system)]
-    names += [*keys.owners(keys.values_in(plan.parts)), *(plan.plugins or ())]
-    return tuple(plugin.name for plugin in require(names))
-
-
 def plugins_of(plan: Plan) -> tuple[str, ...]:
     """Returns the plug-ins that a run of this plan uses. Raises PluginError if one of them is missing."""
     names = [*named_plugins(plan)]
+    if plan.nemesis.schedule:
+        names += plugins_naming(written_schedule.fault_types_in(Path(plan.nemesis.schedule)))
     with contextlib.suppress(UsageError):  # reported as a problem of the system or its hosts
         names += system_of(plan).profile().plugins
     return tuple(plugin.name for plugin in require(names))
+
+
+def with_plugins_of_faults(plan: Plan) -> Plan:
+    """Returns the plan with the plug-ins that only its faults name added to `plugins`.
+
+    Otherwise, shrinking away a plug-in's last fault would also drop its guarantees.
+    """
+    lasting = plugins_of(plan.replace(nemesis=NemesisPlan()))
+    added = [name for name in plugins_of(plan) if name not in lasting]
+    return plan.replace(plugins=(*(plan.plugins or ()), *added) or None)
 
 
 def host_names(plan: Plan) -> tuple[str, ...]:
@@ -195,8 +90,8 @@ def host_names(plan: Plan) -> tuple[str, ...]:
     names, members = names_of(plan.hosts), registry.member_hosts(plan.system)
     if not members or plan.hosts.names:
         return names
-    candidates = names[len(members) :] if registry.is_lease(plan.system) else ()
-    renamed = tuple(dict.fromkeys([*members, *candidates]))
+    others = names[len(members) :] if registry.has_other_hosts(plan.system) else ()
+    renamed = tuple(dict.fromkeys([*members, *others]))
     return renamed if len(renamed) == len(names) else names
 
 
@@ -218,7 +113,7 @@ def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble
     if nodes is None:
         nodes = {name: Node(name, sid, name=name_of(name)) for sid, name in enumerate(all_hosts(plan), 1)}
     ensemble, spares = plan.ensemble, spares_of(plan.hosts)
-    return Ensemble(
+    cluster = Ensemble(
         nodes,
         ensemble.observers,
         ensemble.groups,
@@ -226,8 +121,10 @@ def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble
         ensemble.bug,
         spares=spares,
         start_timeout_s=plan.time.boot_limit_s or 0.0,
-        has_remote_clients=any(application.command for application in plan.applications or ()),
     )
+    for rules in plan_rules(plan):
+        cluster = rules.adapt_ensemble(plan, cluster)
+    return cluster
 
 
 def own_settings(plan: Plan) -> SystemSettings:
@@ -246,20 +143,13 @@ def settings_of(plan: Plan) -> SystemSettings:
 
 
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
-    """Creates the system under test for this cluster, by default the plan's. Raises UsageError if that fails.
-
-    Its services include the applications that have a command.
-    """
-    ensemble = ensemble or ensemble_of(plan)
-    if isinstance(own := own_settings(plan), LabeledSettings):
-        table = plan.kubernetes
-        settings = CompletedSettings(own.detect_s, table.leader_label, table.leader_lease, plan.deadlines.convergence_s)
-        system = registry.create(plan.system, settings, ensemble)
-    else:
-        system = mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
-    if plan.kubernetes.enabled:
-        system = InPods(system, ensemble, plan.kubernetes.coordinator_hosts, plan.kubernetes.coordinator_hosts)
-    return with_applications(system, plan.applications or (), ensemble, {} if plan.kubernetes.enabled else None)
+    """Creates the system under test for this cluster, by default the plan's. Raises UsageError if that fails."""
+    ensemble, all_rules = ensemble or ensemble_of(plan), plan_rules(plan)
+    system = next(filter(None, (rules.create_system(plan, ensemble) for rules in all_rules)), None)
+    system = system or mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
+    for rules in all_rules:
+        system = rules.wrap_system(plan, system, ensemble)
+    return system
 
 
 def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
@@ -268,7 +158,7 @@ def events_of(plan: Plan, system: System) -> Mapping[str, EventLines]:
 
 
 def hosts_of_services(plan: Plan) -> dict[str, str]:
-    """Maps the name of each supporting service, and of each member in a Compose file, to its host. Raises UsageError.
+    """Maps the name of each supporting service, and of each member with its own name, to its host. Raises UsageError.
 
     A member can also be found by its position, such as n1, and by any alias that no other member has.
     """
@@ -282,7 +172,7 @@ def hosts_of_services(plan: Plan) -> dict[str, str]:
 
 
 def with_host_names_in_never(plan: Plan) -> Plan:
-    """Returns the plan with the Compose aliases and positional names in `never` replaced by host names."""
+    """Returns the plan with the aliases and positional names in `never` replaced by host names."""
     hosts = hosts_of_services(plan) if plan.nemesis.never else {}
     return plan.with_key("nemesis.never", tuple(dict.fromkeys(hosts.get(name, name) for name in plan.nemesis.never)))
 
@@ -296,8 +186,8 @@ def hosts_of_applications(plan: Plan) -> dict[str, str]:
 
 
 def service_hosts(plan: Plan, system: System) -> dict[str, str]:
-    """Maps the name of each of the system's supporting services to its host. Empty with `[attach]`."""
-    services = () if plan.attach.enabled else system.profile().services
+    """Maps the name of each of the system's supporting services to its host. Empty if they get no hosts."""
+    services = system.profile().services if platform_traits(plan).has_service_hosts else ()
     return {service.startup.name: host_of(service.startup.name) for service in services}
 
 
@@ -319,20 +209,17 @@ def roles_of(plan: Plan, system: System) -> ClusterView:
 
 
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:
-    """Returns the default number of hosts for a lease test or a Compose file, and 0 for any other system.
-
-    Raises UsageError.
-    """
-    if not (registry.is_lease(system) or registry.is_compose(system)):
+    """Returns the default number of hosts if the system's file decides it, and otherwise 0. Raises UsageError."""
+    if not registry.sets_hosts(system):
         return 0
     profile = registry.create(system, settings, Ensemble({})).profile()
-    return profile.fixed_hosts or profile.candidate_traits.usual_hosts
+    return profile.fixed_hosts or profile.usual_hosts
 
 
 def replica_sizes(system: str, settings: SystemSettings | None) -> tuple[int, ...]:
     """Returns the default cluster sizes for a primary with replicas, or () if the servers vote. Raises UsageError."""
     plan = Plan(system=system, system_settings=settings, hosts=HostsPlan(make="lab:3"))
-    return (3, 2) if not registry.is_lease(system) and system_of(plan).profile().replication else ()
+    return (3, 2) if not registry.has_other_hosts(system) and system_of(plan).profile().replication else ()
 
 
 def tests_clients_first(plan: Plan, system: System) -> bool:
@@ -354,15 +241,14 @@ def time_limit_s(plan: Plan, system: System) -> float:
     """Returns the length of a generated schedule in seconds: the plan's time limit, or else the system's default."""
     if plan.time.limit_s:
         return plan.time.limit_s
+    for rules in plan_rules(plan):
+        if limit_s := rules.time_limit_s(plan, system):
+            return limit_s
     profile = system.profile()
-    if plan.kubernetes.enabled:
-        return generator.default_pod_limit_s(profile.timing.detect_s)
-    if tests_clients_first(plan, system):
-        return generator.default_application_limit_s(profile.timing.detect_s)
     # A primary's deadline allows for rare retries, and can be far longer than any usual failover.
-    if profile.replication and not profile.lease:
+    if profile.replication:
         primary = primary_of(profile.replication, profile.roles.witnesses)
         return generator.default_primary_limit_s(profile.timing.detect_s, primary)
-    if plan.time.speedup == 1 or profile.lease:  # a lease test's default already scales with the lease
+    if plan.time.speedup == 1:
         return profile.timing.run_s
     return max(FAST_RUN_S, 10.0 * math.ceil(FAST_RUN_DETECTIONS * profile.timing.detect_s / 10))

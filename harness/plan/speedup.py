@@ -21,6 +21,7 @@ from typing import Any
 
 from onethrone.checker.model.schema import CLIENT_TIMEOUT_S
 from onethrone.harness.plan.options import WEEK_S
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, own_settings, settings_of, system_of
 from onethrone.harness.systems import registry, timeouts
 from onethrone.harness.util.formats.toml import Problem
@@ -34,21 +35,19 @@ CLIENT_TIMEOUT_MIN_S = 1.0
 
 def fastest(plan: Plan) -> float:
     """Returns the highest speedup that the plan's system allows, which is 1 if its timeouts cannot be shortened."""
-    return 1.0 if plan.is_attached else timeouts.fastest(own_settings(plan))
+    return timeouts.fastest(own_settings(plan)) if platform_traits(plan).manages_servers else 1.0
 
 
 def why_no_faster(plan: Plan) -> str:
     """Returns the reason why the speedup cannot be higher than `fastest(plan)`."""
     settings = own_settings(plan)
-    if plan.is_attached:
-        return plan.why_not_configurable
+    if not (platform := platform_traits(plan)).manages_servers:
+        return platform.why_not_configurable
     if shortest := timeouts.shortest_values(settings):
         name = min(shortest, key=lambda name: getattr(settings, name) / shortest[name])
         return f"{name} is {getattr(settings, name):g}, and cannot be less than {shortest[name]:g}"
-    if registry.is_lease(plan.system):
-        return "the candidates' lease duration does not come from a timeout setting (see docs/leases.md)"
-    if registry.is_compose(plan.system):
-        return "the servers' timeouts come from the Compose file, and can only be shortened there"
+    if (loader := registry.loader_of(plan.system)) and loader.why_no_speedup:
+        return loader.why_no_speedup
     return "none of the system's settings is declared as a timeout (`[shortest_timeouts]` in a system file)"
 
 

@@ -14,28 +14,25 @@ The rules:
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import tomli_w
 
+from onethrone.extension import ExtensionPoint, Loader, installed
 from onethrone.harness import Option, UsageError
-from onethrone.harness.plan import left_out
+from onethrone.harness.plan import left_out, option_steps
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, Item
+from onethrone.harness.plan.options import OptionValues, plugins_reading
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.filesystem import files, private_files, provenance, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.process.embedding import notify
-from onethrone.plugins.applications.plan import options as application_options
-from onethrone.plugins.compose import copies
-from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.leases.systems.file import STORE_COPY
 
 FOLDER_PREFIX = ".supplied-"
 _VERSION = "{version}"
@@ -56,16 +53,42 @@ class Supplies(NamedTuple):
 
     @classmethod
     def of(cls, options: Mapping[str, Any], settings: Sequence[str] | None = None) -> Supplies:
-        """Extracts the supplies from a run's options. Uploads that belong to --candidate or --application are
-        ignored.
-        """
+        """Extracts the supplies from a run's options. Uploads that are meant for a plug-in are ignored."""
         paths = options.get("upload") or ()
-        if paths and (options.get("candidate") or application_options.has_command(options)):
+        if paths and any(steps.takes_uploads(options) for steps in option_steps.steps_for(options)):
             paths = ()
         return cls([os.fspath(path) for path in paths], options.get("settings", ()) if settings is None else settings)
 
 
 NO_SUPPLIES = Supplies()
+
+
+class Unpacking:
+    """The receiver's half of `Planning.packing`, which fills in the markers in a plug-in's files."""
+
+    def completed_file(self, path: Path, values: Mapping[Item, str]) -> bytes | None:
+        """Returns a saved copy with `values` for its markers, if its format needs escaping. Otherwise returns None."""
+        return None
+
+    def missing(self, path: Path) -> dict[str, str]:
+        """Maps whatever else a saved copy needs, and the receiver has not supplied, to advice on how to supply it."""
+        return {}
+
+    def test_options(self, options: OptionValues, folder: Path) -> tuple[dict[str, Any], list[Path]]:
+        """Returns the options of a generated test that may have markers, as data, and their `owners_of_copies`."""
+        return {}, []
+
+
+class _Declared(Protocol):
+    @property
+    def packing(self) -> Loader[Unpacking] | None: ...
+
+
+_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+
+
+def _unpackers(plugins: Iterable[str]) -> list[Unpacking]:
+    return [planning.packing() for planning in _PLANNING.of(plugins) if planning.packing]
 
 
 def completed_plan(document: dict[str, Any], folder: Path, supplies: Supplies) -> dict[str, Any]:
@@ -101,26 +124,13 @@ def completed_test(options: dict[str, Any], folder: Path, upload: Sequence[str])
     """
     marked = {key: value for key, value in options.items() if key in ("system", "settings", "guarantees", "workload")}
     systems = [Path(name) for name in notation.files_in(str(options.get("system") or ""))]
-    if applications := _saved_applications(options, folder):
-        marked["application"] = applications
-        systems += left_out.owners_of_copies({"applications": applications})
+    for unpacker in _unpackers(plugins_reading(options)):
+        more, owners = unpacker.test_options(options, folder)
+        marked |= more
+        systems += owners
     if not left_out.items_in(marked, systems):
         return options
     return options | _completed(marked, systems, folder, Supplies(upload, is_test=True))[0]
-
-
-def _saved_applications(options: dict[str, Any], folder: Path) -> list[dict[str, Any]]:
-    """Returns the parsed application files that were saved with the generated test in `folder`, with absolute paths.
-
-    Returns [] if the `application` option names anything other than such files.
-    """
-    paths = [Path(spec) for spec in application_options.specs_of(options) if isinstance(spec, str)]
-    if not all(path.parent == folder and path.match(left_out.TEST_APPLICATIONS) for path in paths):
-        return []
-    applications = [toml.read(path, noun="application file") for path in paths]
-    for application in applications:
-        left_out.make_files_absolute(application, folder)
-    return applications
 
 
 def other_settings(changes: Sequence[str], plan: dict[str, Any], own: Sequence[str]) -> list[str]:
@@ -179,7 +189,7 @@ def _completed(
         if left_out.items_in(None, [path]):
             copy = _completed_system(path, values)
             moved |= {str(path): str(copy), str(saved_copies.folder_of(path)): str(saved_copies.folder_of(copy))}
-    return left_out.map_texts(data, lambda text: _filled(_with_moved(text, moved), values)), moved
+    return left_out.map_texts(data, lambda text: filled(_with_moved(text, moved), values)), moved
 
 
 def _with_moved(text: str, moved: Mapping[str, str]) -> str:
@@ -327,9 +337,11 @@ def _may_be_private(path: Path) -> bool:
 
 
 def _missing_items_error(missing: list[Item], systems: list[Path], folder: Path, supplies: Supplies) -> UsageError:
-    """Returns the error that lists all missing items and Compose variables, and how to supply each."""
+    """Returns the error that lists all missing items, and how to supply each."""
     lines = [f"  {item.name}: {_remedy(item, folder, supplies)}" for item in missing]
-    lines += [f"  {name}: set this environment variable for the Compose file" for name in _variables(systems)]
+    paths = [path for system in systems for path in left_out.files_of(system)]
+    for unpacker in _unpackers(installed()):
+        lines += [f"  {name}: {advice}" for path in paths for name, advice in unpacker.missing(path).items()]
     return UsageError(
         "\n".join(["this pack cannot run until you supply what its sender left out:", *lines]), where=str(folder)
     )
@@ -347,25 +359,18 @@ def _remedy(item: Item, folder: Path, supplies: Supplies) -> str:
     return upload if needs_upload(item) else f"put it in {_folder_around_pack(folder)}, or {upload}"
 
 
-def _variables(systems: list[Path]) -> Iterator[str]:
-    """Yields the secret environment variables that the systems' Compose files need but that are not set."""
-    for path in (path for system in systems for path in left_out.files_of(system)):
-        if notation.is_compose_file(path):
-            yield from compose_file.missing_secrets(path)
-
-
 # ---- completing a system file ----------------------------------------------------------------------------------------
 
 
 def is_system_file(path: Path, system: Path) -> bool:
-    """Returns True if a file in `left_out.files_of(system)` describes the system or its lock service.
+    """Returns True if a file in `left_out.files_of(system)` describes the system or a nested one.
 
     The other files are copied to the hosts.
     """
-    return path.suffix == notation.FILE and (path == system or path.parent.name == STORE_COPY)
+    return path.suffix == notation.FILE and (path == system or path.parent.name == saved_copies.NESTED)
 
 
-def _filled(text: str, values: Mapping[Item, str]) -> str | int:
+def filled(text: str, values: Mapping[Item, str]) -> str | int:
     """Returns the text with each marker replaced by its value. A text that is just a number's marker becomes an int."""
     if (match := MARKER.fullmatch(text)) and match[1] == NUMBER:
         return int(values[Item(*match.groups())])
@@ -403,14 +408,14 @@ def _completed_file(path: Path, system: Path, values: Mapping[Item, str]) -> byt
     if not MARKER.search(text):
         return files.read(path, saved_copies.BYTES_MAX)
     if is_system_file(path, system):
-        document = left_out.map_texts(toml.read(path, noun="system file"), lambda text: _filled(text, values))
+        document = left_out.map_texts(toml.read(path, noun="system file"), lambda text: filled(text, values))
         return tomli_w.dumps(document).encode()
-    if copies.is_copy(path):
-        escaped = {item: value.replace("$", "$$") for item, value in values.items()}
-        return json.dumps(left_out.map_texts(json.loads(text), lambda text: _filled(text, escaped)), indent=1).encode()
+    for unpacker in _unpackers(installed()):
+        if content := unpacker.completed_file(path, values):
+            return content
     if (match := MARKER.fullmatch(text)) and match[1] == FILE:
         return files.read(Path(values[Item(*match.groups())]), saved_copies.BYTES_MAX)
-    return str(_filled(text, values)).encode()
+    return str(filled(text, values)).encode()
 
 
 def _write_folder(folder: Path, contents: Mapping[Path, bytes]) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.thresholds import Threshold, in_release, lowered
@@ -19,8 +20,8 @@ KEY = "nemesis.low_thresholds"
 def why_cannot_lower(plan: Plan) -> str | None:
     """Returns the reason why none of the system's snapshot or batch thresholds can be lowered, or None if one can."""
     settings = own_settings(plan)
-    if plan.is_attached:
-        return plan.why_not_configurable
+    if not (platform := platform_traits(plan)).manages_servers:
+        return platform.why_not_configurable
     if lowered(settings):
         return None
     if marks(settings, Threshold):
@@ -30,9 +31,9 @@ def why_cannot_lower(plan: Plan) -> str | None:
             if names
             else "this release has no snapshot or batch settings"
         )
-    if registry.is_compose(plan.system):
-        return "the servers' thresholds come from the Compose file, and can only be lowered there"
-    if registry.is_lease(plan.system) or plan.system in registry.names():
+    if (loader := registry.loader_of(plan.system)) and loader.why_no_thresholds:
+        return loader.why_no_thresholds
+    if plan.system in registry.names():
         return "the system has no snapshot or batch settings"
     return "none of the system's settings is declared as a threshold (`[lowest_thresholds]` in a system file)"
 

@@ -18,19 +18,16 @@ import tomli_w
 from onethrone import _old_files
 from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness import Message, Option, UsageError
+from onethrone.harness.plan import key_files
 from onethrone.harness.plan import keys as plan_keys
-from onethrone.harness.plan import left_out
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, Table
-from onethrone.plugins.system_files.schema import refuse_application_file
 
 SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
 TARGETS = "targets"
 """The array of tables in a campaign's plan, each of which names a system."""
 
-_OLD_KEYS = ("lab", "outside", "lease_s", "mixes", "fail_on_complaints")
-"""The keys by which we recognize a plan of a version before 0.4."""
 _DROPPED_KEYS = ("triggers", "prefer")
 """Version 0.4 saved these in its plans.  Scenarios now aim faults and use triggers by themselves."""
 
@@ -45,7 +42,9 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
         raise UsageError(
             f"{path}: this is a system file, not a plan", remedy=Message("Pass it as ", Option("system"), f" {path}")
         )
-    refuse_application_file(document, path, "plan")
+    if not document.keys() <= {*kind.__struct_fields__, *plan_keys.declared()}:
+        for handler in key_files.of_keys(plan_keys.declared()):
+            handler.refuse_as_plan(document, path)
     _refuse_old_plan(document, path)
     _old_files.drop_unused_tables(document)
     for table in (document, document.get("nemesis")):
@@ -58,7 +57,9 @@ def read(path: Path, kind: type[msgspec.Struct], remedy: str = "") -> Document:
 def _refuse_old_plan(document: Document, path: Path) -> None:
     """Raises UsageError if the plan has keys from before Onethrone 0.4."""
     tables = [document, document.get("hosts"), document.get("nemesis")]
-    if keys := [key for table in tables if isinstance(table, dict) for key in table if key in _OLD_KEYS]:
+    if keys := [
+        key for table in tables if isinstance(table, dict) for key in table if key in _old_files.PLAN_KEYS_BEFORE_0_4
+    ]:
         raise UsageError(
             f"this plan uses keys from before Onethrone 0.4: {', '.join(keys)}",
             where=str(path),
@@ -90,8 +91,8 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
     rename_systems(document, lambda text: _absolute(text, folder))
     for table in system_tables(document):
         _make_references_absolute(table, folder)
-        for application in left_out.applications_of(table):
-            left_out.make_files_absolute(application, folder)
+        for handler in key_files.of_keys(table):
+            handler.resolve_paths(table, folder)
         for owner in (table, table.get("hosts")):
             if isinstance(owner, dict) and isinstance(by_host := owner.get("systems"), dict):
                 by_host |= {host: _absolute(text, folder) for host, text in by_host.items() if isinstance(text, str)}

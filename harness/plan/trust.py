@@ -3,7 +3,8 @@
 See SECURITY.md. The rules:
 
 1.  Every string that is not known to be plain data (`_DATA`) is *unsafe*: plug-ins, system files, commands, paths,
-    packages, SSH configuration, a webhook. So a newly added key is distrusted until it is listed here.
+    packages, SSH configuration, a webhook. So a newly added key is distrusted until it is listed here. A plug-in
+    lists its own in a `KeyTrust`. Without one, its whole key is unsafe, whatever the types of the values.
 2.  A plan that you name yourself, outside any run's folder, is trusted.
 3.  A plan in a run's folder is trusted if it has your seal. `write` seals its unsafe values, its *consent* (the
     permission to inject faults on hosts), and the real path of its file. So the seal survives a change to a time or a
@@ -14,7 +15,6 @@ See SECURITY.md. The rules:
 
 from __future__ import annotations
 
-import contextlib
 import glob
 import hashlib
 import json
@@ -27,31 +27,22 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone import _old_files, _old_names
+from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.hosts import STATE_DIRECTORY
-from onethrone.harness.plan import left_out, supplies
-from onethrone.harness.plan.options import ANY_TEXT, OPTIONS
+from onethrone.harness.plan import key_files, left_out, supplies
+from onethrone.harness.plan import keys as plan_keys
+from onethrone.harness.plan.options import OPTIONS
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.system_inputs import inputs_of
 from onethrone.harness.plan.toml_document import TARGETS, read, system_tables, with_absolute_paths
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Program
-from onethrone.harness.util.filesystem import files, provenance, saved_copies
-from onethrone.harness.util.formats import toml
+from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.filesystem.saved_copies import content_of, copies_of, shown_text
 from onethrone.harness.util.process.embedding import notify
-from onethrone.plugins.compose import copies
-from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
-from onethrone.plugins.kubernetes.plan.schema import FILE_KEYS
-from onethrone.plugins.leases.systems.file import STORE_COPY, store_file, store_of
-from onethrone.plugins.system_files import programs, schema, sources
 
 OPTION = Option("trust", True)
-CONSENT = (
-    "hosts.allowed",
-    "hosts.allow_host_clock",
-    "kubernetes.allowed_cluster",
-    "kubernetes.allowed_context",  # it allows nothing any more, but the seals of release 0.6 cover it
-    "kubernetes.allow_writes",
-)
+CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
 
 _HOST = r"\w[\w.@-]*"
 _PROVISIONED = r"(?:lab|containers|vms):\d+"
@@ -72,19 +63,9 @@ _DATA = {
     "hosts.ensembles": rf"{_PROVISIONED}|{_HOST}(?:, ?{_HOST})+",
     "hosts.names": _HOST,
     "hosts.directory": re.escape(STATE_DIRECTORY),
-    "*_s": r"[\d. smhd]+",
-    "kubernetes.context": ANY_TEXT,  # it is used only if the user allows it by name
-    "kubernetes.coordinator_hosts": _HOST,
-    "kubernetes.spared_faults": ANY_TEXT,  # a run looks at the pods again
+    "*_s": r"(?= *\.?\d)[\d. smhd]+",  # it starts with a number, so that it cannot be the command `sh`
     "fast_variant_of": ANY_TEXT,
     "workload.writes": ANY_TEXT,
-    "applications.name": r"\w[\w.-]*",
-    "applications.restart": r"[\w:-]+",
-    "applications.rules_out": ANY_TEXT,
-    "applications.original.*": ANY_TEXT,  # an untrusted plan loses it
-    "images": ANY_TEXT,  # only a digest is taken from it, for an image that the system names
-    # These only choose the releases of packages that would be installed anyway.
-    **dict.fromkeys(("packages.requested", "packages.python", "packages.installed"), ANY_TEXT),
     **dict.fromkeys(("length", "fault_sets", "fault_sets.*", "on", "expect", "notify.on", "canary.bug"), ANY_TEXT),
     **dict.fromkeys(("hosts.network", "hosts.addresses.*", "hosts.never", "hosts.unsupported_faults"), ANY_TEXT),
     **dict.fromkeys(("ensemble.observers", "ensemble.groups", "nemesis.never", "simulator.search"), ANY_TEXT),
@@ -99,25 +80,9 @@ _EFFECTS = {
     "hosts.make": "these hosts are created, and the listed packages are installed on them",
     "hosts.ensembles": "these hosts are used or created, and the listed packages are installed on them",
     "hosts.directory": "folders are created and deleted here on each host, as root",
-    "attach.start": "this command runs as root on each host",
-    "attach.log": "this file is read as root on each host",
-    "attach.*": "faults are injected into this program on each host",
-    **{f"kubernetes.{key}": "this is installed on your cluster, with your permissions" for key in FILE_KEYS},
-    "kubernetes.command": "this command runs on this machine, with access to your kubeconfig",
-    "kubernetes.image": "this image runs as a privileged pod on your cluster's nodes",
-    "kubernetes.pull_secret": "this Secret is read from your cluster, and used to log in to the image's registry",
-    "kubernetes.namespace": "faults are injected into the pods that already run in this namespace",
-    "kubernetes.members": "faults are injected into these pods",
     "notify.url": "results are sent to this URL, along with the value of any environment variable that it names",
     "install": "this command runs on this machine",
     **dict.fromkeys(("guarantees", "workload.client"), "this Python code runs on this machine"),
-    "applications.command": "this command runs on the application's host",
-    "applications.files.*": "this file or folder is sent from this machine to the application's host",
-    "applications.pypi": "pip may run the build scripts of this package and its dependencies on this machine",
-    **dict.fromkeys(
-        ("applications.write", "applications.list", "applications.read"),
-        "this request is sent to the cluster, along with the value of any environment variable that it names",
-    ),
     "link": "files are written and deleted through this symlink",
     "system.*": "this setting is passed to the system, which may execute what it refers to",
 }
@@ -126,8 +91,6 @@ _SSH_KEYWORD = re.compile(
     re.IGNORECASE,
 )
 """Lines of an OpenSSH config that run or load something, or say what is sent where."""
-_CHOSEN = re.compile(r"(store|compose|files)\b.*\.(then|else)\b|(store|compose|files\..*\.from) = .*\{", re.DOTALL)
-"""A line KEY = VALUE of a system file in which a condition or a placeholder chooses another file."""
 _LEFT_OUT = "left out"
 """The key under which a listing shows what the receiver of a pack has to supply."""
 _INCLUDES_MAX = 32
@@ -152,17 +115,13 @@ class UnsafeValue(NamedTuple):
         """True if the value names a system file, which can be read without running anything."""
         return self.is_system and bool(notation.file_in(self.value))
 
-    @property
-    def is_application_file(self) -> bool:
-        """True if the value is the path of a file or folder that is sent to an application's host."""
-        return self.key.startswith("applications.files.") and "\0" not in self.value
-
-    def kubernetes_files(self, folder: Path) -> list[Path]:
-        """Returns the saved manifests, values or chart files that the value names, for a plan in `folder`."""
-        if self.key not in [f"kubernetes.{key}" for key in FILE_KEYS] or "\0" in self.value:
-            return []
-        path = Path(os.path.realpath(folder / self.value))
-        return kubernetes_copies.files_in(path) if os.path.exists(path) and path.is_relative_to(folder) else []
+    def named_files(self, folder: Path) -> dict[Path, str]:
+        """Maps each file that the value of a plug-in's key names to its heading, for a plan in `folder`."""
+        found: dict[Path, str] = {}
+        if "\0" not in self.value:
+            for handler in key_files.of_keys([self.key.partition(".")[0]]):
+                found |= handler.named_files(self.key, self.value, folder)
+        return found
 
     @property
     def reaches_plug_in(self) -> bool:
@@ -171,11 +130,11 @@ class UnsafeValue(NamedTuple):
         """
         if self.is_description:
             description = Path(notation.file_in(self.value))
-            checks = (_depends_on_settings, _configures_plug_in, _names_your_files, _needs_compose)
-            return any(check(description) for check in checks)
-        return self.is_system or _matches(
-            self.key, ("system.*", "ensemble.*", "applications.*", "kubernetes.*", _LEFT_OUT)
-        )
+            return not inputs_of(description).is_safe_to_load(description)
+        if self.is_system or _matches(self.key, ("system.*", "ensemble.*", _LEFT_OUT)):
+            return True
+        key = plan_keys.declared().get(self.key.partition(".")[0])
+        return key is not None and not (key.trust and key.trust.safe_in_dry_run)
 
 
 class Trust(NamedTuple):
@@ -235,10 +194,10 @@ def admit(
         return document
     keys = {item.key for item in unsafe_values(document)}
     unused = [key for key in trust.replaced if key in keys or any(other.startswith(f"{key}.") for other in keys)]
-    admitted = _without(document, {*CONSENT, *unused})
-    for table in system_tables(admitted):
-        for application in left_out.applications_of(table):
-            application.pop("original", None)  # the sender must not choose which of your files a generated test runs
+    lost = [*_consent_keys(), *(key for declared in _key_trusts().values() for key in declared.ignored)]
+    admitted = document
+    for key in (*unused, *lost, *(f"{TARGETS}.{key}" for key in lost)):
+        admitted = _without(admitted, key)
     if not trust.granted:
         links = _links_out(resumed) if resumed else ()
         if unsafe := [*unsafe_values(admitted), *_left_out(admitted, path.parent), *also, *links]:
@@ -284,8 +243,13 @@ def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bo
 def unsafe_values(document: dict[str, Any]) -> list[UnsafeValue]:
     """Returns every string in a run or campaign plan that is not known to be plain data, except for its consent."""
     _, *targets = system_tables(document)
-    texts = (text for table in (document | {TARGETS: ""}, *targets) for text in _strings(table))
-    return list(dict.fromkeys(text for text in texts if text.key not in CONSENT and not _is_data(text)))
+    unreviewed, consent = plan_keys.declared().keys() - _key_trusts().keys(), _consent_keys()
+    unsafe: list[UnsafeValue] = []
+    for table in (document | {TARGETS: ""}, *targets):
+        texts = strings_in({key: value for key, value in table.items() if key not in unreviewed})
+        unsafe += [text for text in texts if text.key not in consent and not is_data(text)]
+        unsafe += [item for key in table if key in unreviewed for item in _every_value(key, table[key])]
+    return list(dict.fromkeys(unsafe))
 
 
 def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
@@ -295,7 +259,8 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
     """
     lines = []
     for item in unsafe:
-        effect = next((effect for key, effect in _EFFECTS.items() if fnmatchcase(item.key, key)), "")
+        effects = [*_EFFECTS.items(), *_trust_for(item.key).effects.items()]
+        effect = next((effect for key, effect in effects if fnmatchcase(item.key, key)), "")
         inside: Iterable[str] = ()
         if item.is_description:
             effect, inside = (
@@ -307,10 +272,9 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
             inside = [line for file in notation.files_in(item.value) for line in _system_file_lines(Path(file))]
         elif item.key == "hosts.ssh_config":
             inside = _ssh_lines(folder / item.value)
-        elif item.is_application_file and not left_out.items_in(item.value):
-            inside = [_text(folder / item.value)]
-        elif saved := item.kubernetes_files(folder):
-            inside = [f"{file.name}:\n{_text(file)}" for file in saved]
+        elif not left_out.items_in(item.value):
+            named = item.named_files(folder).items()
+            inside = [f"{heading}:\n{shown_text(file)}" if heading else shown_text(file) for file, heading in named]
         lines += _indented(f"{item.key} = {item.value}", 2)
         if effect:
             lines.append(f"    ({effect})")
@@ -321,7 +285,32 @@ def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
 # ---- unsafe values ---------------------------------------------------------------------------------------------------
 
 
-def _strings(table: dict[str, Any]) -> Iterator[UnsafeValue]:
+def _key_trusts() -> dict[str, KeyTrust]:
+    return {name: key.trust for name, key in plan_keys.declared().items() if key.trust}
+
+
+def _trust_for(dotted_key: str) -> KeyTrust:
+    """Only a key's owner is asked, so a careless pattern such as "*" cannot vouch for other keys."""
+    return _key_trusts().get(dotted_key.partition(".")[0], KeyTrust())
+
+
+def _consent_keys() -> list[str]:
+    return [*CONSENT, *(key for declared in _key_trusts().values() for key in declared.consent)]
+
+
+def _every_value(name: str, value: object) -> Iterator[UnsafeValue]:
+    """Yields even numbers, switches and empty tables, because `wipe = true` or the name of a key may do harm too."""
+    pending = [(name, value)]
+    for key, item in pending:
+        if isinstance(item, dict) and item:
+            pending += [(f"{key}.{inner}", part) for inner, part in item.items()]
+        elif isinstance(item, list) and item:
+            pending += [(key, part) for part in item]
+        else:
+            yield UnsafeValue(key, item if isinstance(item, str) else json.dumps(item, default=str))
+
+
+def strings_in(table: dict[str, Any]) -> Iterator[UnsafeValue]:
     """Yields every non-empty string in a table, at any depth, with its dotted key.
 
     A table `[system.NAME]` counts as `system = NAME` and keys `system.KEY`. Harmless one-word settings are skipped.
@@ -353,64 +342,10 @@ def _is_catalog_word(system: str, name: str, setting: Any) -> bool:
     return is_word and registry.is_installed_file(system.partition("@")[0]) and "," not in system
 
 
-def _depends_on_settings(description: Path, *, is_store: bool = False) -> bool:
-    """Returns True if a setting can choose which other files a system file, or its lock service's file, loads.
-
-    The other checks see only the files that the default settings choose.
-    """
-    try:
-        document = toml.read(description, noun="system file")
-    except UsageError:
-        return False
-    store = None if is_store else store_file(document, description)
-    if any(_CHOSEN.match(f"{key} = {value}") for key, value in _strings(document)):
-        return True
-    return store is not None and _depends_on_settings(Path(store.name), is_store=True)
-
-
-def _configures_plug_in(description: Path) -> bool:
-    """Returns True if a system file's lock service is written in Python, and has an unsafe name or setting."""
-    try:
-        store = store_of(toml.read(description, noun="system file"))
-    except UsageError:
-        return False
-    return bool(store) and not notation.is_file(notation.name_in(store)) and not _is_data(UnsafeValue("system", store))
-
-
-def _names_your_files(description: Path, *, is_store: bool = False) -> bool:
-    """Returns True if a system file in a run, or its lock service's file, refers to a file outside any run."""
-    try:
-        document = toml.read(description, noun="system file")
-    except UsageError:
-        return False
-    store = None if is_store else store_file(document, description)
-    stores = [Path(store.name)] if store else []
-    named = [*stores, *(saved_copies.find(description, source) for source in sources.names(document))]
-    if provenance.in_run(description) and not all(map(_is_in_run, named)):
-        return True
-    return any(_names_your_files(file, is_store=True) for file in stores)
-
-
-def _needs_compose(description: Path) -> bool:
-    """Returns True if a system file or its lock service uses a Compose file.
-
-    Loading a Compose file reads the user's environment variables, and any file that it names.
-    """
-    with contextlib.suppress(UsageError):
-        store = store_file(schema.document_of(description), description)
-        system_files = [description, Path(store.name)] if store else [description]
-        return any(map(schema.compose_file_of, system_files))
-    return False
-
-
-def _is_in_run(path: Path) -> bool:
-    """Returns True if the path is inside a run's folder after symlinks are resolved."""
-    return provenance.in_run(Path(os.path.realpath(path)))
-
-
-def _is_data(text: UnsafeValue) -> bool:
-    """Returns True if the value matches the pattern in `_DATA` for its key, and is therefore safe."""
-    pattern = next((pattern for key, pattern in _DATA.items() if fnmatchcase(text.key, key)), None)
+def is_data(text: UnsafeValue) -> bool:
+    """Returns True if the value matches the pattern of plain data for its key, and is therefore safe."""
+    patterns = [*_DATA.items(), *_trust_for(text.key).data.items()]
+    pattern = next((pattern for key, pattern in patterns if fnmatchcase(text.key, key)), None)
     return pattern is not None and re.fullmatch(pattern, text.value, re.ASCII) is not None
 
 
@@ -420,22 +355,32 @@ def _matches(key: str, patterns: Iterable[str]) -> bool:
 
 
 def _consent(document: dict[str, Any]) -> dict[str, Any]:
-    """Returns the keys in CONSENT that are set, without the name of their table, and their values."""
-    consent = {}
-    for dotted_key in CONSENT:
-        name, _, key = dotted_key.partition(".")
-        if isinstance(table := document.get(name), dict) and table.get(key):
-            consent[key] = table[key]
+    """Returns the keys that give consent, and their values. A key lacks its table's name, as the seals of 0.6 need."""
+    consent: dict[str, Any] = {}
+    for dotted_key in _consent_keys():
+        for value in filter(None, _values_at(system_tables(document), dotted_key)):
+            key = dotted_key.rpartition(".")[2]
+            consent[f"{dotted_key} {len(consent)}" if key in consent else key] = value
     return consent
 
 
-def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
-    """Returns a copy of the document without these dotted keys of its top level, or of some of its tables."""
-    remaining = {key: value for key, value in document.items() if key not in keys}
-    for name in ("hosts", "workload", "kubernetes"):
-        if isinstance(table := remaining.get(name), dict):
-            remaining[name] = {key: value for key, value in table.items() if f"{name}.{key}" not in keys}
-    return remaining
+def _values_at(tables: list[Any], dotted_key: str) -> list[Any]:
+    values = tables
+    for name in dotted_key.split("."):
+        items = [item for value in values for item in (value if isinstance(value, list) else [value])]
+        values = [item[name] for item in items if isinstance(item, dict) and name in item]
+    return values
+
+
+def _without(table: dict[str, Any], dotted_key: str) -> dict[str, Any]:
+    """Returns a copy of the table without a key, which may be in a nested table or in each table of an array."""
+    name, _, rest = dotted_key.partition(".")
+    inner = table.get(name)
+    if not rest:
+        return {key: value for key, value in table.items() if key != name}
+    if isinstance(inner, list):
+        return table | {name: [_without(item, rest) if isinstance(item, dict) else item for item in inner]}
+    return table | {name: _without(inner, rest)} if isinstance(inner, dict) else table
 
 
 def _left_out(document: dict[str, Any], folder: Path) -> Iterator[UnsafeValue]:
@@ -461,18 +406,18 @@ def _links_out(folder: Path) -> Iterator[UnsafeValue]:
 def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with_old_keys: bool = False) -> str:
     """Returns the HMAC of a plan's path, unsafe values and consent, or "" if it has no unsafe values and no consent.
 
-    The seal also covers the content of system files, applications' files, manifests and SSH configs in its folder.
+    The seal also covers the content of system files, the files of plug-ins' keys, and SSH configs in its folder.
     `with_old_keys` computes the seal as release 0.5 did.
     """
     unsafe, consent = [*unsafe_values(document), *also], _consent(document)
     if not unsafe and not consent:
         return ""
     folder = Path(os.path.realpath(path.parent))  # not of the file: it may be a link to a plan of yours
-    named = [folder / item.value for item in unsafe if item.key == "hosts.ssh_config" or item.is_application_file]
+    named = [folder / item.value for item in unsafe if item.key == "hosts.ssh_config"]
     for description in (folder / notation.file_in(item.value) for item in unsafe if item.is_description):
-        named += [description, *_copies(description)]
-    named += [file for item in unsafe for file in item.kubernetes_files(folder)]
-    contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]
+        named += [description, *copies_of(description)]
+    named += [file for item in unsafe for file in item.named_files(folder)]
+    contents = [hashlib.sha256(content_of(file)).hexdigest() for file in named if file.is_relative_to(folder)]
     if with_old_keys:
         unsafe = [item._replace(key=_old_files.old_name(item.key, _old_names.PLAN_KEYS)) for item in unsafe]
     sealed = ["plan", str(folder / path.name), sorted(unsafe), consent, sorted(contents)]
@@ -481,7 +426,7 @@ def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue], *, with
 
 def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> bool:
     """Returns True if the plan file contains this user's seal for its current path and unsafe values."""
-    text = _content(path)
+    text = content_of(path)
     if _SEAL.encode() not in text:
         return False
     # Release 0.5 sealed the same values under the names that their keys had then.
@@ -489,99 +434,11 @@ def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) ->
     return any(seal and f"{_SEAL}{seal}".encode() in text for seal in seals)
 
 
-def _copies(description: Path) -> list[Path]:
-    """Returns the files that a run copied for a system file and its lock service.
-
-    The note about the original is left out, because it has its own seal.
-    """
-    folder = saved_copies.folder_of(description)
-    paths = [path for path in _entries(folder) if path.name not in (STORE_COPY, saved_copies.ORIGINAL)]
-    for entry in _entries(folder / STORE_COPY):
-        paths += _entries(entry) or [entry]
-    return paths
-
-
-def _entries(folder: Path) -> list[Path]:
-    """Returns the sorted entries of a folder, or an empty list if it cannot be listed."""
-    try:
-        return sorted(folder.iterdir())
-    except (OSError, ValueError):
-        return []
-
-
-def _content(path: Path) -> bytes:
-    """Returns the bytes of a file, or b"" if it cannot be read. The code that uses the file reports that error."""
-    try:
-        return files.read(path, files.PLAN_BYTES_MAX)
-    except (OSError, ValueError):
-        return b""
-
-
 # ---- what is shown ---------------------------------------------------------------------------------------------------
 
 
-def _system_file_lines(description: Path, *, is_store: bool = False) -> list[str]:
-    """Returns lines that show everything that a system file could run: its strings and the files that it copies.
-
-    Log patterns and guarantees are harmless, and are left out.
-    """
-    try:
-        document = schema.document_of(description)
-    except UsageError as error:
-        return [error.message]
-    compose = schema.compose_file_of(description)
-    harmless = ("patterns", "guarantees", "says")  # `says` is what 0.2 called the patterns
-    shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
-    named = (saved_copies.find(description, name) for name in sources.names(document) if not left_out.items_in(name))
-    lines = [f"{key} = {value}" for key, value in _strings(shown)]
-    if not is_store:
-        lines += [f"lock service: {line}" for line in _store_file_lines(document, description)]
-    lines.extend(filter(None, map(_effect_of, programs.of_document(document, description))))
-    if compose:
-        lines += _compose_lines(compose)
-    lines += [f"{file}:\n{_text(file)}" for file in dict.fromkeys([*named, *_copies(description)]) if file != compose]
-    return lines
-
-
-def _compose_lines(file: Path) -> list[str]:
-    """Returns lines that show what a Compose file would run and read, without passing the file to Compose."""
-    if not _is_in_run(file):
-        return [f"{file}: NOT SHOWN (outside the run); its services run on the hosts"]
-    unknown = "not a copy made by Onethrone, so Compose will read it, your environment variables, and any file it names"
-    return copies.listing(file) or [f"{file}: {unknown}:\n{_text(file)}"]
-
-
-def _store_file_lines(document: dict[str, Any], description: Path) -> list[str]:
-    """Returns lines that show what the system file of the lock service could run, if there is such a file.
-
-    A run could name any of the user's TOML files as its lock service, so a file outside the run is not shown.
-    """
-    store = store_file(document, description)
-    if store and provenance.in_run(description) and not _is_in_run(Path(store.name)):
-        return [f"{store.name}: NOT SHOWN (outside the run); its commands run on the lock service's hosts"]
-    return _system_file_lines(Path(store.name), is_store=True) if store else []
-
-
-def _effect_of(program: Program) -> str | None:
-    """Describes what fetching a program does on this machine, or returns None if it does no more than download."""
-    if program.upload and not left_out.items_in(program.upload):
-        return f"{os.path.realpath(program.upload)} is uploaded to each host, unless the settings choose another path"
-    if program.origin_in("pypi"):
-        return f"pip may run the build scripts of {program.origin_in('pypi')} and its dependencies on this machine"
-    return None
-
-
-def _text(file: Path) -> str:
-    """Returns a file's text for the list of untrusted content, or a notice that says why it is left out.
-
-    A file outside a run's folder is never shown, because it may be one of the user's secrets.
-    """
-    if not _is_in_run(file):
-        return "(sent from this machine to each host; the content is not shown, because it may be private)"
-    content = _content(file)
-    if not content or b"\0" in content:
-        return "NOT SHOWN (empty, unreadable, too large, or not text); it is sent to each host"
-    return content.decode(errors="replace")
+def _system_file_lines(path: Path) -> list[str]:
+    return inputs_of(path).listing(path)
 
 
 def _ssh_lines(config: Path) -> Iterator[str]:
@@ -591,7 +448,7 @@ def _ssh_lines(config: Path) -> Iterator[str]:
     """
     pending = [config]
     for number, file in enumerate(pending):
-        text = _content(file).decode(errors="replace")
+        text = content_of(file).decode(errors="replace")
         if number == _INCLUDES_MAX or not text:
             yield f"{file}: NOT SHOWN (empty, unreadable, too large, or too many includes); read it yourself"
         if number == _INCLUDES_MAX:

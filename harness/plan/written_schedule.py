@@ -110,6 +110,20 @@ def load(path: Path, hosts: Collection[str] = (), seed: int = 0, services: Servi
     return _build(toml.read(path, noun="schedule"), path, hosts, len(hosts), seed, services)
 
 
+def fault_types_in(path: Path) -> set[str]:
+    """Returns the fault types that a schedule file names. Unlike `load`, it needs no hosts, and ignores mistakes."""
+    try:
+        text = schedules.read(path)
+        is_json = path.suffix == ".json" or text.lstrip().startswith(b"{")
+        pending: list[object] = [schedules.decode(text, str(path)) if is_json else toml.read(path, noun="schedule")]
+    except (ScheduleError, UsageError):
+        return set()
+    for value in pending:  # the list grows as nested values are found
+        if isinstance(value, dict | list):
+            pending += value.values() if isinstance(value, dict) else value
+    return {table["type"] for table in pending if isinstance(table, dict) and isinstance(table.get("type"), str)}
+
+
 def complete(data: ScheduleData, servers: int, seed: int, services: Services = NO_SERVICES) -> Schedule:
     """Builds a schedule from Python data, a list of faults or a dict, and fills in the defaults.
 

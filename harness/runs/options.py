@@ -12,14 +12,14 @@
 
 from __future__ import annotations
 
-import json
+import dataclasses
 import os
 import random
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from os import PathLike
 from pathlib import Path
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -27,14 +27,15 @@ from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HostSpec
-from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import (
     checks,
     custom,
+    option_steps,
     original_system,
     run_length,
     speedup,
     supplies,
+    system_inputs,
     system_option,
     toml_document,
     trust,
@@ -42,58 +43,53 @@ from onethrone.harness.plan import (
     written_schedule,
 )
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan.file import load, read, seed_in
-from onethrone.harness.plan.hosts import HostsPlan, spec_with_spares, with_host_spec
-from onethrone.harness.plan.options import OPTIONS, EnsemblePlan, Options, StrPath, TimePlan
-from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.plan.file import load, seed_in
+from onethrone.harness.plan.hosts import spec_with_spares, with_host_spec
+from onethrone.harness.plan.option_steps import PlanRequest
+from onethrone.harness.plan.options import (
+    OptionValues,
+    StrPath,
+    all_options,
+    plugin_options,
+)
+from onethrone.harness.plan.platform import platform_traits, refuse_other_hosts
+from onethrone.harness.plan.settings import assignments_in, with_settings
 from onethrone.harness.plan.supplies import NO_SUPPLIES, Supplies
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import run_op
 from onethrone.harness.runs import consent
-from onethrone.harness.systems import mixed, notation, registry
 from onethrone.harness.util.filesystem import files, provenance
-from onethrone.harness.util.formats import toml
-from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.util.terminal.progress import current as current_progress
 from onethrone.nemesis import SEED_MAX
-from onethrone.nemesis.fault_types.backends import RELEASES
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, fault_type_hint
-from onethrone.nemesis.generator import MIN_DURATION_S
+from onethrone.nemesis.faults import FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.limits import Limits
-from onethrone.plugins.applications.plan import checks as application_checks
-from onethrone.plugins.applications.plan import files as application_files
-from onethrone.plugins.applications.plan import options as application_options
-from onethrone.plugins.incidents import guessed_release
-from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
-from onethrone.plugins.kubernetes.plan.consent import check_cluster, on_context
-from onethrone.plugins.leases import candidate_options
-from onethrone.plugins.leases.systems.file import compose_store, default_hosts
 
 LAB_SIZE = 3
-"""The default number of hosts for a system without a lease, if no option, plan or schedule sets it."""
+"""The default number of hosts, if no system, option, plan or schedule sets it."""
 
 
 def plan_of(
-    options: Options, resources: ExitStack, *, dry_run: bool = False, default_lab: bool = True
+    options: OptionValues, resources: ExitStack, *, dry_run: bool = False, default_lab: bool = True
 ) -> tuple[plans.Plan, list[Text]]:
     """Builds and validates the plan for these options. Returns it with notices about anything unexpected.
 
     Args:
-        resources: Holds the temporary files for `candidate` and for an inline schedule. Keep it open until the run
-            ends.
+        resources: Holds temporary files, such as that of an inline schedule. Keep it open until the run ends.
         dry_run: Nothing will be run, so neither trust nor consent is needed.
-        default_lab: Whether to use a lab if no hosts are specified. If False, only a lease has default hosts.
+        default_lab: Whether to use a lab if no hosts are specified. If False, only the system may choose one.
 
     Raises:
         UsageError: The options are invalid, or trust or consent is missing.
     """
-    system, notices = candidate_options.system_for(options, resources)
-    changes = _setting_assignments(options.get("settings") or ())
-    system = boot_compose_once(system, options, resources, dry_run=dry_run)
-    source = _Source.of(options, system)
+    request = PlanRequest(options, resources, current_progress(), dry_run)
+    named, notices = option_steps.with_system(options, resources)
+    changes = assignments_in(options)
+    system = option_steps.prepared_system(_text(named.get("system")), request)
+    source = PlanSource.of(options, system)
     hosts = source.hosts
     if not (hosts or source.plan_file):
-        hosts = default_hosts(system, changes) or (f"lab:{_lab_size(options, source)}" if default_lab else "")
+        hosts = system_inputs.default_hosts(system, changes)
+        hosts = hosts or (f"lab:{_lab_size(options, source)}" if default_lab else "")
     trusted = source.trust._replace(granted=source.trust.granted or dry_run)
     plan, more_notices = source_plan(source.plan, source.schedule, hosts, trusted, Supplies.of(options, changes))
     if changes and source.plan_file:
@@ -101,203 +97,39 @@ def plan_of(
         changes = supplies.other_settings(changes, toml_document.read(source.plan_file, plans.Plan), own)
     saved_speedup = plan.time.speedup
     plan = system_option.apply(plan, system) if system else plan
-    plan = _with_compose_file(plan, options | {"settings": changes}, resources, dry_run)
-    plan = with_pods(plan, options, source.plan_file or "", dry_run=dry_run)
+    resolved = {**options, "system": system, "settings": changes}
+    request = dataclasses.replace(request, options=resolved, plan_file=source.plan_file)
+    plan = option_steps.with_hosts(plan, request)
     plan = _for_one_run(plan, options, source.schedule or _schedule_from_data(options, plan, resources))
-    plan = _with_complete_applications(with_settings(plan, changes), options)
+    plan = option_steps.completed(with_settings(plan, changes), options)
     plan = _checked(plans.with_host_names_in_never(plan), source.plan or "", options)
     if source.plan_file and plan.time.speedup != saved_speedup:
         plan = _rescale_to_speedup(saved_speedup, plan, options, resources)
-    plan = _with_spares(plan, source.plan or "")
+    plan = _with_spares(plans.with_plugins_of_faults(plan), source.plan or "")
     unloaded: list[Text] = []
     if not dry_run:
-        if "@" not in system and not any(change.startswith("version=") for change in changes):
-            plan, substitution = guessed_release.with_available_release(plan, source.plan_file)
-            notices += substitution
-        unloaded = list(_load_custom_code(plan, source.plan))
+        unloaded = list(load_custom_code(plan, source.plan))
         plan = with_consent(plan, options)
         if source.plan_file and provenance.in_run(source.plan_file):
             notices += original_system.notices(plan)
-            notices += kubernetes_copies.rerun_notices(plan.kubernetes)
-    if options.get("allow_context") and not plan.kubernetes.enabled:
-        notices.append(Message(Option("allow_context"), " has no effect without a plan that has a [kubernetes] table"))
-    notices += application_options.notices(plan.applications)
-    return plan, [*notices, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
+    plan, of_plugins = option_steps.finished(plan, request)
+    return plan, [*notices, *of_plugins, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 
 
-def boot_compose_once(
-    system: str, options: Options, resources: ExitStack, progress: Progress | None = None, *, dry_run: bool = False
-) -> str:
-    """Returns the `--system` value with each Compose file replaced by a complete, temporary system file.
-
-    The same is done for a lease test whose lock service is a Compose file.
-
-    Unless the result is cached or this is a dry run, this boots the Compose file's services once in a lab
-    (`first_boot`). The command's `options` are validated before anything boots. Raises UsageError, and HarnessError if
-    the boot fails.
-    """
-    display = progress or current_progress()
-
-    def complete(spec: notation.SystemSpec) -> str:
-        path = Path(registry.absolute(spec.name, Path()))
-        settings = [*spec.settings, *_setting_assignments(options.get("settings") or ())]
-        store = compose_store(path, notation.settings_table(one for one in settings if "=" in one))
-        if not (store or registry.is_compose(spec.name)):
-            return spec.name
-        from onethrone.plugins.compose import first_boot  # loads paramiko, which is too slow for shell completion
-
-        def check_options(guessed: Path) -> first_boot.BootOptions:
-            plan = _checked_before_boot(guessed, options)
-            if warning := _time_limit_warning(plan):
-                display.announce(warning)
-            return first_boot.BootOptions(plan.time.boot_limit_s, results_of(options), plan.deadlines.convergence_s)
-
-        check = None if dry_run else check_options
-        if store:
-            return str(first_boot.complete_lease_file(path, store, resources, display, check))
-        return str(first_boot.complete_file(path, resources, display, settings, check))
-
-    return notation.with_files_of(registry.file_in_folder(system), complete)
-
-
-def _checked_before_boot(guessed: Path, options: Options) -> plans.Plan:
-    """Returns a provisional plan for a Compose file. Raises UsageError for options that are wrong in any case.
-
-    The members and their timeouts are still a guess, so whatever depends on them is checked only after the first boot.
-    """
-    source = _Source.of(options, _text(options.get("system")))
-    if not options.get("trust") and (error := untrusted_error(options)):
-        raise error
-    folders.check_writable(results_of(options))
-    plan = _read_before_boot(source.plan_file) if source.plan_file else plans.Plan()
-    lab = with_host_spec(
-        msgspec.structs.replace(plan.hosts, systems={}), provisioners.parse(default_hosts(str(guessed)))
-    )
-    plan = plan.replace(system=str(guessed), system_settings=None, hosts=lab, ensemble=EnsemblePlan())
-    has_schedule = options.get("schedule") is not None or bool(plan.nemesis.schedule)
-    if has_schedule:
-        plan = plan.with_key("nemesis.faults", ())  # the plan's fault types apply only to generated schedules
-    plan = overridden(plan, cast(Options, {**options, "schedule": source.schedule}))
-    unknown_yet = {"never": (), "latency_s": None, "jitter_s": None}
-    plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, **unknown_yet))
-    plan = _with_complete_applications(plan, options)
-    checks.check(plan, source.plan or "", _plan_overrides(options))
-    services = plans.hosts_of_services(plan)
-    possible_members = set(services.values())
-    spec = provisioners.parse(source.hosts or lab.make)
-    if not is_lab(spec) or len(spec.names) > len(possible_members):
-        checks.check(plan.replace(hosts=with_host_spec(plan.hosts, spec)), "")
-    list(_load_custom_code(plan, source.plan_file))
-    if plan.nemesis.schedule:
-        written_schedule.load(Path(plan.nemesis.schedule), possible_members, plan.seed, services)
-    if not has_schedule:
-        _check_schedule_can_be_generated(plan, options)
-    return plan
-
-
-def _read_before_boot(path: Path) -> plans.Plan:
-    """Reads a plan file and loads its applications. Raises UsageError if either is invalid.
-
-    A saved run's plan is returned without applications, since a pack may lack some of their files.
-    """
-    plan, problems = read(path), list[toml.Problem]()
-    entries = None if provenance.in_run(path) else plan.applications
-    plan = plan.replace(applications=application_files.all_loaded(entries, path.parent, problems))
-    toml.raise_problems(path, problems)
-    return plan
-
-
-def _with_complete_applications(plan: plans.Plan, options: Options) -> plans.Plan:
-    """Returns the plan with its applications' defaults filled in. Raises UsageError for a mistake in --application."""
-    if options.get("application"):
-        application_options.check_given(plan)
-    return application_checks.completed(plan)
-
-
-def _check_schedule_can_be_generated(plan: plans.Plan, options: Options) -> None:
-    """Raises UsageError if no schedule could be generated, however short the servers' timeouts turn out to be."""
-    if options.get("repeat"):
-        raise _nothing_to_repeat()
-    if plan.time.limit_s and plan.time.limit_s < MIN_DURATION_S:
-        raise UsageError(
-            f"{plan.time.limit_s:g} s is too short: a run needs at least {MIN_DURATION_S:g} s, and more if its servers "
-            "have long timeouts",
-            where=Option("time_limit_s"),
-            remedy="Omit the time limit (`limit_s` in a plan) to get a duration that suits your servers.",
-        )
-    system = plans.system_of(plan)
-    for fault_type in (FAULT_TYPES[name] for name in plan.nemesis.faults):
-        why = checks.why_fixed_members(plan, system) if fault_type.changes_members else ""
-        if RELEASES in fault_type.backends:
-            why = mixed.why_no_upgrade(system, plans.host_names(plan)[0]) or ""
-        if why:
-            raise UsageError(f"{fault_type.name}: {why}", remedy=Message("Remove it from ", Option("faults"), "."))
-
-
-def _time_limit_warning(plan: plans.Plan) -> str | None:
-    """Returns a warning if the time limit is too short for a system that the Compose file mentions, or else None.
-
-    The system's default timeouts are assumed, because the real ones are not known before the first boot.
-    """
-    from onethrone.harness.runs.scheduling import run_schedule
-    from onethrone.plugins.compose.system import mentioned_systems
-
-    if not plan.time.limit_s or plan.nemesis.schedule or registry.is_lease(plan.system):
-        return None
-    for name in mentioned_systems(Path(plan.system)):
-        usual = plans.Plan(system=name, hosts=HostsPlan(make=f"lab:{LAB_SIZE}"), time=TimePlan(plan.time.limit_s))
-        try:
-            run_schedule.generate(usual, plans.system_of(usual), set(BACKENDS))
-        except UsageError as error:
-            return (
-                f"warning: with the default timeouts of {name}, {error.message}. Your actual timeouts are not known "
-                "until the first boot"
-            )
-    return None
-
-
-def _nothing_to_repeat() -> UsageError:
+def nothing_to_repeat() -> UsageError:
     """Returns the error for using `repeat` without a schedule."""
     remedy = Message("Specify the run to repeat with ", Option("schedule"), ".")
     return UsageError("there is no schedule to repeat", where=Option("repeat"), remedy=remedy)
 
 
-def _with_compose_file(plan: plans.Plan, options: Options, resources: ExitStack, dry_run: bool) -> plans.Plan:
-    """If the plan's system is a Compose file, returns the plan with a full system file and default hosts.
-
-    This may boot the file's services once. Any other plan is returned unchanged.
-    """
-    if plan.kubernetes.enabled or not (registry.is_compose(plan.system) or registry.member_hosts(plan.system)):
-        return plan
-    system = boot_compose_once(plan.system, options, resources, dry_run=dry_run)
-    plan = plan.replace(system=system, system_settings=registry.convert_settings(plan.system_settings, system))
-    has_hosts = plan.hosts.make or plan.hosts.names or plan.hosts.simulated
-    return plan if has_hosts else plan.with_key("hosts.make", default_hosts(system))
-
-
-def with_pods(plan: plans.Plan, options: Options, where: Path | str, *, dry_run: bool = False) -> plans.Plan:
-    """Returns a Kubernetes plan with its pods as hosts, and any other plan unchanged. Raises UsageError.
-
-    This may install the system once (`plugins.kubernetes.cluster.host_names`). `where` is the plan's file.
-    """
-    if not plan.kubernetes.enabled:
-        return plan
-    from onethrone.plugins.kubernetes.cluster import host_names  # too slow to import for shell completion
-
-    toml.raise_problems(where, checks.kubernetes_problems(plan))
-    plan = plan.replace(kubernetes=on_context(plan.kubernetes, options.get("allow_context")))
-    if plan.kubernetes.is_allowed or not dry_run:  # a dry run reads the cluster only if there is consent
-        check_cluster(plan.kubernetes)
-    return host_names.with_hosts(with_start_timeout(plan, options), current_progress(), dry_run=dry_run)
-
-
-def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
+def overridden(plan: plans.Plan, options: OptionValues) -> plans.Plan:
     """Returns the plan with the options applied to its keys, and their limits added to its own. Raises UsageError."""
-    for keyword, value in _plan_overrides(options).items():
-        if keyword == "application":
-            plan = plan.replace(applications=application_options.applications_of(options))
-        elif keyword not in warning_policy.KEYWORDS:
-            plan = plan.with_key(OPTIONS[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
+    converted = [keyword for keyword, option in plugin_options().items() if option.is_converted]
+    for keyword, value in plan_overrides(options).items():
+        if keyword not in (*converted, *warning_policy.KEYWORDS):
+            plan = plan.with_key(all_options()[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
+    for steps in option_steps.steps_for(options):
+        plan = steps.with_options(plan, options)
     plan = warning_policy.with_options(plan, options)
     if options.get("faults"):
         for name in plan.nemesis.faults:
@@ -306,17 +138,17 @@ def overridden(plan: plans.Plan, options: Options) -> plans.Plan:
     return plan.limited(limits_of(options))
 
 
-def with_start_timeout(plan: plans.Plan, options: Options) -> plans.Plan:
+def with_start_timeout(plan: plans.Plan, options: OptionValues) -> plans.Plan:
     """Returns the plan with the start timeout from the options, if they set one."""
     return plan.with_key("time.start_timeout_s", options.get("start_timeout_s") or plan.time.start_timeout_s)
 
 
-def limits_of(options: Options) -> Limits:
+def limits_of(options: OptionValues) -> Limits:
     """Returns the limits on faults that the options `max_down` and `never` set."""
     return Limits(options.get("max_down"), tuple(options.get("never") or ()))
 
 
-def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
+def within_limits(plan: plans.Plan, options: OptionValues) -> plans.Plan:
     """Returns the plan with the options' limits applied. Raises UsageError if its schedule exceeds them."""
     from onethrone.harness.runs.scheduling import (
         run_schedule,  # loads paramiko, which is too slow for shell completion
@@ -327,23 +159,23 @@ def within_limits(plan: plans.Plan, options: Options) -> plans.Plan:
     return plan
 
 
-def with_consent(plan: plans.Plan, options: Options) -> plans.Plan:
+def with_consent(plan: plans.Plan, options: OptionValues) -> plans.Plan:
     """Returns the plan with the options' consent recorded. Raises UsageError if consent for a host is missing."""
-    if plan.kubernetes.enabled:
-        plan = plan.replace(kubernetes=on_context(plan.kubernetes, options.get("allow_context")))
-        check_cluster(plan.kubernetes)
+    for steps in option_steps.steps_for(options, plan):
+        plan = steps.with_consent(plan, options)
+    if platform_traits(plan).provides_hosts:  # its plug-in has checked its own kind of consent
         return plan
     return plan.replace(hosts=consent.with_consent(plan.hosts, bool(options.get("yes_i_own_these_hosts"))))
 
 
-def results_of(options: Options) -> Path:
+def results_of(options: OptionValues) -> Path:
     """Returns the folder in which runs are saved: the `results` option, or `results` by default."""
     return Path(options.get("results") or "results")
 
 
-def untrusted_error(options: Options) -> trust.Untrusted | None:
+def untrusted_error(options: OptionValues) -> trust.Untrusted | None:
     """Returns the error that a real run would raise without --trust, or None if it needs no trust."""
-    source = _Source.of(options, _text(options.get("system")))
+    source = PlanSource.of(options, _text(options.get("system")))
     try:
         if file := source.plan_file:
             of_run = source.plan is None
@@ -354,7 +186,7 @@ def untrusted_error(options: Options) -> trust.Untrusted | None:
     return None
 
 
-class _Source(NamedTuple):
+class PlanSource(NamedTuple):
     """The options that select the base plan, which the other options then override."""
 
     plan: Path | None
@@ -363,11 +195,11 @@ class _Source(NamedTuple):
     trust: trust.Trust
 
     @classmethod
-    def of(cls, options: Options, system: str) -> _Source:
+    def of(cls, options: OptionValues, system: str) -> PlanSource:
         """Extracts these options. If the schedule is a pack, this unpacks it."""
         given = options.get("schedule")
         schedule = run_path(Path(given)) if isinstance(given, str | PathLike) else None
-        return cls(_path(options.get("plan")), schedule, _hosts(options), trust_of(options | {"system": system}))
+        return cls(_path(options.get("plan")), schedule, _hosts(options), trust_of({**options, "system": system}))
 
     @property
     def plan_file(self) -> Path | None:
@@ -395,29 +227,13 @@ def _text(path: StrPath | None) -> str:
     return "" if path is None else os.fspath(path)
 
 
-def _hosts(options: Options) -> str:
+def _hosts(options: OptionValues) -> str:
     """Returns the `hosts` option as a comma-separated string, or "" if it is not set."""
     names = options.get("hosts") or ""
     return names if isinstance(names, str) else ",".join(names)
 
 
-def _setting_assignments(settings: Mapping[str, Any] | Sequence[str]) -> list[str]:
-    """Returns the settings as a list of `KEY=VALUE` strings, as `--set` takes them."""
-    if not isinstance(settings, Mapping):
-        return list(settings)
-    return [f"{key}={_toml_value(value)}" for key, value in settings.items()]
-
-
-def _toml_value(value: object) -> str:
-    """Formats a Python value as an inline TOML value."""
-    if isinstance(value, Mapping):
-        return f"{{{', '.join(f'{_toml_value(key)} = {_toml_value(part)}' for key, part in value.items())}}}"
-    if isinstance(value, list | tuple):
-        return f"[{', '.join(map(_toml_value, value))}]"
-    return json.dumps(value, ensure_ascii=False, default=str)
-
-
-def _lab_size(options: Options, source: _Source) -> int:
+def _lab_size(options: OptionValues, source: PlanSource) -> int:
     """Returns the number of hosts for a default lab: the schedule's number of servers, or else LAB_SIZE."""
     file, data = source.schedule and schedule_file(source.schedule), options.get("schedule")
     try:
@@ -428,7 +244,7 @@ def _lab_size(options: Options, source: _Source) -> int:
         return LAB_SIZE
 
 
-def _schedule_from_data(options: Options, plan: plans.Plan, resources: ExitStack) -> Path | None:
+def _schedule_from_data(options: OptionValues, plan: plans.Plan, resources: ExitStack) -> Path | None:
     """Writes an inline `schedule` option to a temporary file, and returns the path. Returns None if there is none."""
     data = options.get("schedule")
     if data is None or isinstance(data, str | PathLike):
@@ -446,18 +262,20 @@ def default_seed(options: Mapping[str, Any]) -> int:
     return random.SystemRandom().randint(0, SEED_MAX) if seed is None else seed
 
 
-def _for_one_run(plan: plans.Plan, options: Options, schedule: Path | None) -> plans.Plan:
+def _for_one_run(plan: plans.Plan, options: OptionValues, schedule: Path | None) -> plans.Plan:
     """Returns the plan with the options and `schedule` applied. Generated faults get a new seed if none is set."""
     if schedule or plan.nemesis.schedule:
         plan = plan.with_key("nemesis.faults", ())  # the plan's fault types apply only to generated schedules
     elif options.get("repeat"):
-        raise _nothing_to_repeat()
+        raise nothing_to_repeat()
     else:
         plan = plan.replace(seed=default_seed(options))
-    return overridden(plan, options | {"schedule": schedule} if schedule else options)
+    return overridden(plan, {**options, "schedule": schedule} if schedule else options)
 
 
-def _rescale_to_speedup(saved_speedup: float, plan: plans.Plan, options: Options, resources: ExitStack) -> plans.Plan:
+def _rescale_to_speedup(
+    saved_speedup: float, plan: plans.Plan, options: OptionValues, resources: ExitStack
+) -> plans.Plan:
     """Returns the plan with its saved time limit and schedule rescaled from `saved_speedup` to its new speedup."""
     saved = plan.with_key(speedup.KEY, saved_speedup)
     if options.get("time_limit_s") is None:
@@ -471,7 +289,7 @@ def _rescale_to_speedup(saved_speedup: float, plan: plans.Plan, options: Options
     return plan.with_key("nemesis.schedule", str(file))
 
 
-def _plan_overrides(options: Options) -> dict[str, Any]:
+def plan_overrides(options: OptionValues) -> dict[str, Any]:
     """Returns the given options that override a key of the plan.
 
     None means "not given", except for `workload`, where it means no clients.
@@ -479,7 +297,7 @@ def _plan_overrides(options: Options) -> dict[str, Any]:
     return {
         keyword: value
         for keyword, value in options.items()
-        if OPTIONS[keyword].flag.key and value is not False and (value is not None or keyword == "workload")
+        if all_options()[keyword].flag.key and value is not False and (value is not None or keyword == "workload")
     }
 
 
@@ -522,7 +340,7 @@ _AS_IN_PLAN: dict[str, Callable[[Any], object]] = {
 """For each option that needs special treatment, the function that converts its value for the plan."""
 
 
-def _load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text]:
+def load_custom_code(plan: plans.Plan, plan_file: Path | None) -> Iterator[Text]:
     """Imports the plan's custom workload and guarantees, and raises UsageError if one cannot be loaded.
 
     If a guarantee that cannot be loaded does not come from the user's own plan file, it yields a notice instead.
@@ -566,10 +384,10 @@ def _notices(plan: plans.Plan, time_limit: float | None) -> Iterator[Text]:
     yield from (f"warning: {weakness}" for weakness in run_schedule.weaknesses(plan))
 
 
-def trust_of(options: Options) -> trust.Trust:
+def trust_of(options: OptionValues) -> trust.Trust:
     """Returns whether the options trust an untrusted plan, and which of its keys they override anyway."""
     hosts, system = _hosts(options), _text(options.get("system"))
-    replaced = [OPTIONS[keyword].flag.key for keyword in _plan_overrides(options)]
+    replaced = [all_options()[keyword].flag.key for keyword in plan_overrides(options)]
     if hosts:
         replaced += ["hosts.ssh_config", "hosts.make", "hosts.names"]
         if provisioners.parse(hosts).provisioned:
@@ -613,8 +431,7 @@ def source_plan(
     plan = load(source, trusted, of_run=saved_plan is not None, supplied=supplied) if source else plans.Plan()
     if not hosts:
         return plan, []
-    if plan.kubernetes.enabled:
-        raise pods_are_hosts()
+    refuse_other_hosts(plan)
     notices: list[Text] = []
     tested = run_op.system_under_test(schedule_file(schedule).parent) if schedule and not source else None
     if tested is not None and tested != (plan.system, ""):
@@ -632,19 +449,11 @@ def source_plan(
     return plan, notices
 
 
-def pods_are_hosts() -> UsageError:
-    """Returns the error for using `hosts` with a Kubernetes plan."""
-    remedy = Message("Remove this option. To use another cluster, add ", Option("allow_context", "NAME"), ".")
-    return UsageError(
-        "this plan runs on Kubernetes, where the pods are the hosts", where=Option("hosts"), remedy=remedy
-    )
-
-
-def _checked(plan: plans.Plan, where: Path | str, options: Options) -> plans.Plan:
+def _checked(plan: plans.Plan, where: Path | str, options: OptionValues) -> plans.Plan:
     """Validates the plan, and returns it with its default name and time limit filled in. Raises UsageError."""
-    system = plans.system_of(checks.check(plan, where, _plan_overrides(options)))
-    # The timeouts of attached servers are not known yet.  And a limit of hours must not look like the user's choice.
-    if not (plan.is_attached or run_length.is_too_slow(plan, system)):
+    system = plans.system_of(checks.check(plan, where, plan_overrides(options)))
+    # The timeouts of running servers are not known yet.  And a limit of hours must not look like the user's choice.
+    if platform_traits(plan).manages_servers and not run_length.is_too_slow(plan, system):
         plan = plan.with_key("time.limit_s", plans.time_limit_s(plan, system))
     return checks.check(plan.replace(name=plan.name or system.profile().name), where)
 

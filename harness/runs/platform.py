@@ -18,8 +18,9 @@ from onethrone.extension import ExtensionPoint
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.plan.hosts import host_spec, spec_with_spares
+from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.platform import TraitsReader
-from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, named_plugins, system_of
+from onethrone.harness.plan.schema import Plan, all_hosts, ensemble_of, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.activity import check_activities

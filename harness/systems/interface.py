@@ -457,6 +457,8 @@ class Profile:
             addition to the hosts in the plan. Services are not part of the `Ensemble`, and no guarantee covers them. A
             fault can target a service by name, or as one of the coordinators.
         usual_hosts: The default number of hosts, or 0 for the harness's own default.
+        renewal_s: How soon a leader has to renew its leadership, in seconds, or 0 if that does not expire.
+        why_fixed_members: The reason why none of its runs can have membership changes, if there is one.
         host_roles: The role of each host of the plan that runs something other than a server of the cluster.
         why_no_upgrade: Why no host can be restarted with another release, even if there is a setting `version`.
         election: How the leader is chosen, with the words that messages use for it.
@@ -493,6 +495,8 @@ class Profile:
     candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
     services: Sequence[ServerSpec] = ()
     usual_hosts: int = 0
+    renewal_s: float = 0.0
+    why_fixed_members: str = ""
     host_roles: Mapping[str, str] = field(default_factory=dict)
     why_no_upgrade: str | None = None
     election: ElectionKind = AMONG_SERVERS

@@ -104,6 +104,12 @@ def plugins_of(name: str) -> tuple[str, ...]:
     return tuple(filter(None, (owner, _loader_and_plugin(name)[1])))
 
 
+def has_other_hosts(name: str) -> bool:
+    """Returns True if the system's file asks for hosts that run something other than a server."""
+    loader = loader_of(name)
+    return loader is not None and loader.has_other_hosts
+
+
 def sets_hosts(name: str) -> bool:
     """Returns True if the system's file decides how many hosts a run has."""
     loader = loader_of(name)

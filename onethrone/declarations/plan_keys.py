@@ -24,12 +24,14 @@ class KeyTrust:
         effects: Maps such patterns to what an unsafe value does, as in "this command runs on each host".
         consent: The keys by which a user gives a permission, such as "acme.allow_wipe". An untrusted plan loses them,
             even with --trust.
+        ignored: Other keys that an untrusted plan always loses.
         safe_in_dry_run: True if a dry run neither executes the unsafe values, nor reads the files that they name.
     """
 
     data: Mapping[str, str] = field(default_factory=dict)
     effects: Mapping[str, str] = field(default_factory=dict)
     consent: tuple[str, ...] = ()
+    ignored: tuple[str, ...] = ()
     safe_in_dry_run: bool = False
 
 

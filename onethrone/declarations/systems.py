@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Generic
 
@@ -42,6 +42,11 @@ class SystemLoader(Generic[T_co]):
         rank: If several loaders match a file, the lowest rank wins. Plain system files have 100.
         names_in_folder: The files that it looks for, in order, if the user names a folder.
         sets_hosts: Whether the file decides how many hosts a run has (`Profile.fixed_hosts` or `usual_hosts`).
+        has_other_hosts: Whether the servers' hosts are followed by others (`Profile.host_roles`). The system then
+            checks their number itself.
+        why_no_speedup: The error for --speedup, if none of the system's settings is a timeout.
+        why_no_thresholds: The error for --low-thresholds, if none of them is a threshold.
+        time_names: What a message about a slow system calls "detect_s", a guarantee's deadline, or a setting.
         why_unmixable: The error and its remedy if another system or release is named for one of the hosts.
         refuse: Raises UsageError for a file or folder that it recognizes, but that has to be tested in another way.
             It gets every name that is not an installed system, so the path need not exist.
@@ -54,5 +59,9 @@ class SystemLoader(Generic[T_co]):
     rank: int = 50
     names_in_folder: tuple[str, ...] = ()
     sets_hosts: bool = False
+    has_other_hosts: bool = False
+    why_no_speedup: str = ""
+    why_no_thresholds: str = ""
+    time_names: Mapping[str, str] = field(default_factory=dict)
     why_unmixable: tuple[str, str] | None = None
     refuse: Callable[[Path], None] | None = None

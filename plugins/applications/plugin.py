@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
+from onethrone.declarations.options import OptionGroup, PathValue, PluginOption
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.extension import Offer
-from onethrone.plugin import Campaigning, Plugin, Reporting
+from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.plan.key_files import KeyFiles
+    from onethrone.harness.plan.option_steps import OptionSteps
+    from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.series.extension import SeriesRules
@@ -31,6 +37,7 @@ _TRUST = KeyTrust(
         "applications.rules_out": ANY_TEXT,
         "applications.original.*": ANY_TEXT,  # an untrusted plan loses it
     },
+    ignored=("applications.original",),  # the sender must not choose which of your files a generated test runs
     effects={
         "applications.command": "this command runs on the application's host",
         "applications.files.*": "this file or folder is sent from this machine to the application's host",
@@ -103,6 +110,50 @@ def _wording() -> VerdictWording:
     return ApplicationWording()
 
 
+_OPTIONS = OptionGroup(
+    heading="Your application",
+    options=(
+        PluginOption(
+            "application",
+            PathValue | Mapping[str, Any] | Sequence[PathValue | Mapping[str, Any]],
+            "Also test how your own application handles the failovers. Pass a URL to request, a TOML file that "
+            "describes the requests, or a command that starts a client program. `none` ignores the applications set "
+            "in a plan or a saved run.",
+            metavar="URL|FILE|COMMAND",
+            key="applications",
+            is_converted=True,
+            takes_files=True,
+        ),
+    ),
+    also_reads=("pypi", "upload"),
+    commands=("campaign",),
+)
+
+
+def _plan_rules() -> PlanRules:
+    from onethrone.plugins.applications.plan.rules import ApplicationPlanRules
+
+    return ApplicationPlanRules()
+
+
+def _option_steps() -> OptionSteps:
+    from onethrone.plugins.applications.plan.options import ApplicationSteps
+
+    return ApplicationSteps()
+
+
+def _key_files() -> KeyFiles:
+    from onethrone.plugins.applications.plan.saved import ApplicationFiles
+
+    return ApplicationFiles()
+
+
+def _packing() -> Packing:
+    from onethrone.plugins.applications.packing import ApplicationPacking
+
+    return ApplicationPacking()
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
@@ -118,4 +169,6 @@ PLUGIN = Plugin(
     checks=(_checks,),
     activities=(_activity,),
     report=(Reporting(wording=_wording),),
+    options=(_OPTIONS,),
+    planning=(Planning(rules=_plan_rules, steps=_option_steps, key_files=_key_files, packing=_packing, rank=90),),
 )

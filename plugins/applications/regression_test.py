@@ -8,7 +8,6 @@ from __future__ import annotations
 import msgspec
 import tomli_w
 
-from onethrone.harness.plan import left_out
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.reproduce.shrink_on_hosts.extension import (
     RegressionDraft,
@@ -17,6 +16,7 @@ from onethrone.harness.reproduce.shrink_on_hosts.extension import (
     identifier,
 )
 from onethrone.plugins.applications.plan import files as application_files
+from onethrone.plugins.applications.plan import saved
 from onethrone.plugins.applications.plan.schema import applications_of
 
 _WARN_OF_APPLICATION_COPY = """\
@@ -72,7 +72,7 @@ def _application_source(plan: Plan, test: RegressionDraft) -> str:
     for application in (
         application_files.with_copies(applications_of(_without_original_applications(plan)), test.folder) or ()
     ):
-        name = left_out.TEST_APPLICATIONS.replace("*", identifier(application.title))
+        name = saved.TEST_APPLICATIONS.replace("*", identifier(application.title))
         (test.folder / name).write_text(tomli_w.dumps(application.given_keys()), encoding="utf-8")
         sources.append(f'f"{{HERE}}/{name}"')
     return f"[{', '.join(sources)}]"

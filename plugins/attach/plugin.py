@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 from onethrone.declarations.plan_keys import KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.extension import Offer
-from onethrone.plugin import Plugin
+from onethrone.plugin import Planning, Plugin
 
 if TYPE_CHECKING:
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.runs.platform import Platform
 
 
@@ -52,10 +53,17 @@ def _for_systems(name: str) -> object:
     return getattr(system, name)
 
 
+def _plan_rules() -> PlanRules:
+    from onethrone.plugins.attach.plan_rules import AttachPlanRules
+
+    return AttachPlanRules()
+
+
 PLUGIN = Plugin(
     name="attach",
     summary="Tests servers that are already running.",
     offers=(*(Offer("onethrone.systems", name, partial(_for_systems, name)) for name in _FOR_SYSTEMS),),
     platforms=(PlatformLoaders(_traits, _platform),),
     plan_keys=(PlanKey("attach", _plan_part, in_campaign=None, trust=_TRUST),),
+    planning=(Planning(rules=_plan_rules),),
 )

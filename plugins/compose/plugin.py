@@ -7,9 +7,13 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
-from onethrone.plugin import Plugin
+from onethrone.plugin import Planning, Plugin
 
 if TYPE_CHECKING:
+    from onethrone.harness.plan.option_steps import OptionSteps
+    from onethrone.harness.plan.rules import PlanRules
+    from onethrone.harness.plan.system_inputs import SystemInputs
+    from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.systems.interface import System
 
@@ -49,6 +53,30 @@ def _worker_inputs() -> object:
     return ComposeInputs()
 
 
+def _plan_rules() -> PlanRules:
+    from onethrone.plugins.compose.plan_rules import ComposePlanRules
+
+    return ComposePlanRules()
+
+
+def _option_steps() -> OptionSteps:
+    from onethrone.plugins.compose.option_steps import ComposeSteps
+
+    return ComposeSteps()
+
+
+def _system_inputs() -> SystemInputs:
+    from onethrone.plugins.compose.inputs import ComposeInputs
+
+    return ComposeInputs()
+
+
+def _packing() -> Packing:
+    from onethrone.plugins.compose.packing import ComposePacking
+
+    return ComposePacking()
+
+
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
@@ -67,7 +95,10 @@ PLUGIN = Plugin(
             rank=10,
             names_in_folder=FILE_NAMES,
             sets_hosts=True,
+            why_no_speedup="the servers' timeouts come from the Compose file, and can only be shortened there",
+            why_no_thresholds="the servers' thresholds come from the Compose file, and can only be lowered there",
         ),
     ),
     activities=(_activity,),
+    planning=(Planning(rules=_plan_rules, steps=_option_steps, system_inputs=_system_inputs, packing=_packing),),
 )

@@ -29,7 +29,7 @@ from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.plan import run_length, system_option
 from onethrone.harness.plan.file import copy_system
 from onethrone.harness.plan.hosts import HostsPlan, with_host_spec
-from onethrone.harness.plan.options import HOSTS_HELP, Options
+from onethrone.harness.plan.options import HOSTS_HELP, Options, system_keywords
 from onethrone.harness.plan.schema import Plan, system_of, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
@@ -39,7 +39,6 @@ from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.notation import EnsembleSpec
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.progress import Progress, current
-from onethrone.plugins.leases import candidate_options
 
 if TYPE_CHECKING:
     from onethrone.plugins.failover_times.baseline import Baseline
@@ -65,7 +64,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh", *POLICY)
 )
 @click.argument("folder", metavar="[FOLDER]", required=False, type=click.Path(path_type=Path))
 @flags(
-    *candidate_options.KEYWORDS,
+    *system_keywords(),
     system="The systems to measure, separated by commas. Examples: etcd, nats@2.12.3 (a release), "
     "etcd/election_ms=500 (a changed setting), ./thing.toml. Default: onethrone (the built-in test server).",
 )

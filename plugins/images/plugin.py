@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.extension import Named
-from onethrone.plugin import Plugin
+from onethrone.plugin import Planning, Plugin
 
 if TYPE_CHECKING:
+    from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.systems.packages.source import ProgramSource
 
 
@@ -29,9 +30,16 @@ def _program_source() -> ProgramSource:
     return ImageSource()
 
 
+def _packing() -> Packing:
+    from onethrone.plugins.images.packing import ImagePacking
+
+    return ImagePacking()
+
+
 PLUGIN = Plugin(
     name="images",
     summary="Runs servers from container images.",
     program_sources=(Named("image", _program_source),),
     plan_keys=(PlanKey("images", _plan_part, in_campaign=None, trust=_TRUST),),
+    planning=(Planning(packing=_packing),),
 )

@@ -5,12 +5,22 @@ from __future__ import annotations
 from pathlib import Path
 
 from onethrone.harness import Message, Option, Text, UsageError
+from onethrone.harness.plan.option_steps import OptionSteps, PlanRequest
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Versioned
 from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.services import unwrapped
+
+
+class IncidentSteps(OptionSteps):
+    """Picks the release, unless the user has chosen one."""
+
+    def finished(self, plan: Plan, request: PlanRequest) -> tuple[Plan, list[Text]]:
+        options = request.options
+        is_chosen = "@" in options["system"] or any(change.startswith("version=") for change in options["settings"])
+        return (plan, []) if request.dry_run or is_chosen else with_available_release(plan, request.plan_file)
 
 
 def with_available_release(plan: Plan, plan_file: Path | None) -> tuple[Plan, list[Text]]:

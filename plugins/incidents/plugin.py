@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.commands import Subcommand
 from onethrone.extension import Offer
-from onethrone.plugin import Plugin, Reporting
+from onethrone.plugin import Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.report.wording import VerdictWording
 
 
@@ -43,6 +44,12 @@ def _copy_summary() -> object:
     return copy
 
 
+def _option_steps() -> OptionSteps:
+    from onethrone.plugins.incidents.guessed_release import IncidentSteps
+
+    return IncidentSteps()
+
+
 PLUGIN = Plugin(
     name="incidents",
     summary="Turns the logs of a real incident into a run.",
@@ -57,4 +64,5 @@ PLUGIN = Plugin(
     ),
     history=(_history,),
     report=(Reporting(wording=_wording),),
+    planning=(Planning(steps=_option_steps, file="incident.json"),),
 )

@@ -6,16 +6,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from onethrone.declarations.commands import Subcommand
+from onethrone.declarations.options import OptionGroup, PluginOption
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.declarations.systems import SystemLoader, Unlisted
-from onethrone.plugin import Campaigning, Plugin, Reporting
+from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.plan.key_files import KeyFiles
+    from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.platform import TraitsReader
+    from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
@@ -120,6 +125,46 @@ def _image_command() -> object:
     return kubernetes
 
 
+_OPTIONS = OptionGroup(
+    heading="Kubernetes",
+    options=(
+        PluginOption(
+            "allow_context",
+            str,
+            "Run a plan with a [kubernetes] table on this kubeconfig context, instead of the plan's. This confirms "
+            "that you may start privileged pods and inject faults on that cluster.",
+            needs_table="kubernetes",
+        ),
+    ),
+    commands=("campaign", "shrink"),
+    guide="docs/kubernetes.md",
+)
+
+
+def _plan_rules() -> PlanRules:
+    from onethrone.plugins.kubernetes.plan.rules import KubernetesPlanRules
+
+    return KubernetesPlanRules()
+
+
+def _option_steps() -> OptionSteps:
+    from onethrone.plugins.kubernetes.option_steps import KubernetesSteps
+
+    return KubernetesSteps()
+
+
+def _key_files() -> KeyFiles:
+    from onethrone.plugins.kubernetes.plan.copies import ManifestFiles
+
+    return ManifestFiles()
+
+
+def _packing() -> Packing:
+    from onethrone.plugins.kubernetes.packing import KubernetesPacking
+
+    return KubernetesPacking()
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -141,4 +186,6 @@ PLUGIN = Plugin(
             parent="hosts images",
         ),
     ),
+    options=(_OPTIONS,),
+    planning=(Planning(rules=_plan_rules, steps=_option_steps, key_files=_key_files, packing=_packing, rank=10),),
 )

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.plan import original_system
-from onethrone.harness.plan.options import Options
+from onethrone.harness.plan.option_steps import OptionSteps
+from onethrone.harness.plan.options import OptionValues
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.util.filesystem import files
@@ -21,7 +22,20 @@ EXAMPLE = Message(Option("store", "kubernetes"), " ", Option("candidate", "./my-
 KEYWORDS = ("store", "candidate", "lease_time_s", "stores", "pypi", "upload", "probe")
 
 
-def candidates_of(options: Options) -> CandidateOptions:
+class CandidateSteps(OptionSteps):
+    """Makes the system of a lease test from its options."""
+
+    def with_system(self, options: OptionValues, resources: ExitStack) -> tuple[OptionValues, list[Text]]:
+        system, notices = system_for(options, resources)
+        used = keywords_in(options)
+        others = {keyword: value for keyword, value in options.items() if keyword not in used}
+        return others | ({"system": system} if system else {}), notices
+
+    def takes_uploads(self, options: OptionValues) -> bool:
+        return bool(options.get("candidate"))
+
+
+def candidates_of(options: OptionValues) -> CandidateOptions:
     """Extracts the options that describe a lease test, such as --store and --candidate."""
     own = keywords_in(options)
     return CandidateOptions(
@@ -35,7 +49,7 @@ def candidates_of(options: Options) -> CandidateOptions:
     )
 
 
-def keywords_in(options: Options) -> set[str]:
+def keywords_in(options: OptionValues) -> set[str]:
     """Returns the names of the options that are set and that describe a lease test, such as "candidate".
 
     Without --candidate, --upload and --pypi may belong to an application, and --upload may supply the files that a
@@ -51,7 +65,7 @@ def keywords_in(options: Options) -> set[str]:
     return keywords
 
 
-def system_for(given: Options, resources: ExitStack) -> tuple[str, list[Text]]:
+def system_for(given: OptionValues, resources: ExitStack) -> tuple[str, list[Text]]:
     """Returns the system to test, in the notation of --system ("" if none is given), and notices for the user.
 
     For --candidate, this writes a temporary system file, which exists until `resources` is closed. Raises UsageError.

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from onethrone.declarations.options import OptionGroup, PathValue, PluginOption
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
-from onethrone.plugin import Campaigning, Plugin, Reporting
+from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.plan.option_steps import OptionSteps
+    from onethrone.harness.plan.rules import PlanRules
+    from onethrone.harness.plan.system_inputs import SystemInputs
     from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.series.extension import SeriesRules
@@ -107,6 +112,74 @@ def _known_bugs() -> object:
     return LIBRARY_BUGS
 
 
+def _store_names() -> Iterable[str]:
+    from onethrone.plugins.leases.systems.stores import names
+
+    return names()
+
+
+_OPTIONS = OptionGroup(
+    heading="Programs that hold a lock",
+    options=(
+        PluginOption(
+            "candidate",
+            str,
+            "The command that starts your program. Several copies (the candidates) compete for a lock, and each must "
+            "keep printing the word ACT while it is the leader. Files named in the command are copied to the hosts. "
+            "The command may begin with the name of a container image, such as ghcr.io/me/operator:1.2.",
+            metavar="COMMAND",
+        ),
+        PluginOption(
+            "store",
+            PathValue,
+            "The lock service that your program uses, such as etcd, patroni or a Compose file (see `onethrone list "
+            "stores`).",
+            metavar="STORE",
+            choices=_store_names,
+        ),
+        PluginOption(
+            "stores", int, "Run the lock service on N hosts. Default: 1, or 3 for a replicated database.", range=(1, 9)
+        ),
+        PluginOption(
+            "lease_time_s",
+            float,
+            "The lock's lease duration (TTL), which your program receives as ONETHRONE_LEASE_S. Default: a typical "
+            "value for the lock service.",
+            metavar="15s",
+            range=(0.1, 3600),
+        ),
+        PluginOption(
+            "probe",
+            str,
+            "A command that tells Onethrone who the leader is, for programs that cannot print ACT. It runs repeatedly"
+            " on each host, and must exit with 0 only while that host's candidate is the leader.",
+            metavar="COMMAND",
+        ),
+    ),
+    also_reads=("pypi", "upload"),
+    commands=("campaign",),
+    names_system=True,
+)
+
+
+def _plan_rules() -> PlanRules:
+    from onethrone.plugins.leases.plan_rules import LeasePlanRules
+
+    return LeasePlanRules()
+
+
+def _option_steps() -> OptionSteps:
+    from onethrone.plugins.leases.candidate_options import CandidateSteps
+
+    return CandidateSteps()
+
+
+def _system_inputs() -> SystemInputs:
+    from onethrone.plugins.leases.inputs import LeaseInputs
+
+    return LeaseInputs()
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
@@ -132,6 +205,14 @@ PLUGIN = Plugin(
             load=_system_from,
             key="store",
             sets_hosts=True,
+            has_other_hosts=True,
+            why_no_speedup="the candidates' lease duration does not come from a timeout setting (see docs/leases.md)",
+            why_no_thresholds="the system has no snapshot or batch settings",
+            time_names={
+                "lease_s": "lease_s (--lease-time)",
+                "detect_s": "[lease] duration_s",
+                "convergence": "the lock service's failover deadline",
+            },
             why_unmixable=(
                 "a lease-based election cannot be mixed with another system or release",
                 "All candidates run the same program. To choose the lock service, set `store` in the system file.",
@@ -142,4 +223,6 @@ PLUGIN = Plugin(
     checks=(_checks,),
     activities=(_activity,),
     report=(Reporting(wording=_wording),),
+    options=(_OPTIONS,),
+    planning=(Planning(rules=_plan_rules, steps=_option_steps, system_inputs=_system_inputs),),
 )

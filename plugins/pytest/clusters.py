@@ -36,12 +36,12 @@ from onethrone.checker.model.levels import WarningPolicy
 from onethrone.cluster import Cluster, describe_inconclusive
 from onethrone.errors import GuaranteeViolated, HarnessError, InconclusiveWarning, RunWarning, UsageError, WaitTimeout
 from onethrone.harness.plan import supplies, warning_policy
+from onethrone.harness.plan.options import system_keywords
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.runs.options import default_seed
 from onethrone.harness.systems import notation
 from onethrone.nemesis import SEED_MAX
-from onethrone.plugins.leases import candidate_options
 
 SHARED = "onethrone_shared_cluster"
 SCOPES: dict[str, Any] = {
@@ -462,7 +462,7 @@ def _options(item: pytest.Item) -> tuple[str, dict[str, Any]]:
             options |= marker.kwargs
     given = {name: config.getoption(f"onethrone_{name}") for name in KEYWORDS}
     if given["system"] and "candidate" in options:  # the command line replaces the whole system
-        options = {name: value for name, value in options.items() if name not in candidate_options.KEYWORDS}
+        options = {name: value for name, value in options.items() if name not in system_keywords()}
     options |= _keywords(config, given, config.invocation_params.dir)
     if config.getoption("onethrone_yes_i_own_these_hosts"):
         options["yes_i_own_these_hosts"] = True

@@ -33,6 +33,7 @@ from onethrone.harness.plan import checks, system_option
 from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.plan.system_inputs import default_hosts
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import (
     overridden,
@@ -44,7 +45,6 @@ from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal import progress
-from onethrone.plugins.leases.systems.file import default_hosts
 from onethrone.plugins.system_files.file_kinds import all_kinds, kind_of
 
 if TYPE_CHECKING:

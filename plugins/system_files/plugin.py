@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING
 from onethrone.declarations.commands import Subcommand
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
-from onethrone.plugin import Plugin
+from onethrone.plugin import Planning, Plugin
 
 if TYPE_CHECKING:
+    from onethrone.harness.plan.system_inputs import SystemInputs
+    from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.systems.interface import System
 
 
@@ -38,6 +40,18 @@ def _worker_inputs() -> object:
     return SystemFileInputs()
 
 
+def _system_inputs() -> SystemInputs:
+    from onethrone.plugins.system_files.inputs import TomlInputs
+
+    return TomlInputs()
+
+
+def _packing() -> Packing:
+    from onethrone.plugins.system_files.packing import SystemFilePacking
+
+    return SystemFilePacking()
+
+
 PLUGIN = Plugin(
     name="system_files",
     summary="Tests a system that a TOML file describes.",
@@ -50,4 +64,5 @@ PLUGIN = Plugin(
     commands=(
         Subcommand("system", "Describe your own system in a TOML file, and check it.", "Test your system", _command),
     ),
+    planning=(Planning(system_inputs=_system_inputs, packing=_packing, rank=5),),
 )

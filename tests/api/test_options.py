@@ -21,7 +21,7 @@ from onethrone.harness.cli import run as command
 from onethrone.harness.cli.options import flags
 from onethrone.harness.plan import keywords
 from onethrone.harness.plan.file import save
-from onethrone.harness.plan.options import OPTIONS, Flag, Options, declarations
+from onethrone.harness.plan.options import OPTIONS, Flag, Options, all_options, declarations
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.options import plan_of
 from tests.support.paths import SCHEDULES
@@ -43,7 +43,7 @@ def plan(**options: Any) -> Plan:
 def test_every_flag_of_a_run_is_a_keyword() -> None:
     flags = {flag for param in command.run.params for flag in param.opts if flag.startswith("--")}
     of_output = {"--dry-run", "--json", "--quiet", "--verbose", "--junit", "--summary"}
-    assert {str(Option(name)) for name in OPTIONS} == flags - of_output
+    assert {str(Option(name)) for name in all_options()} == flags - of_output
 
 
 def test_an_option_needs_nothing_but_its_declaration(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,8 @@ from onethrone.checker.text.vocabulary import ZAB
 from onethrone.extension import installed
 from onethrone.harness import Option
 from onethrone.harness.cli import commands
-from onethrone.harness.plan.options import OPTIONS
+from onethrone.harness.plan import keys
+from onethrone.harness.plan.options import all_options
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import oldest_releases, registry
 from onethrone.harness.systems.oldest_releases import OldestRelease
@@ -154,17 +155,26 @@ def _gap_rules() -> Iterator[Row]:
             yield f"`{rule.name}`", "allowance" if rule.allowance else "uncertainty", rule.effect, rule.when
 
 
+def _defaults(table: msgspec.Struct) -> dict[str, object]:
+    """The table's keys, with those of the plug-ins in place of `parts`."""
+    added = {name: keys.value_in(Plan().parts, name) for name in sorted(keys.names_in(type(table)))}
+    defaults: dict[str, object] = {}
+    for name, value in msgspec.structs.asdict(table).items():
+        defaults |= added if name == keys.FIELD else {name: value}
+    return defaults
+
+
 def _plan_tables() -> list[tuple[str, msgspec.Struct]]:
-    return [
-        (name, value) for name, value in msgspec.structs.asdict(Plan()).items() if isinstance(value, msgspec.Struct)
-    ]
+    return [(name, value) for name, value in _defaults(Plan()).items() if isinstance(value, msgspec.Struct)]
 
 
 def _plan_keys(table: msgspec.Struct, prefix: str) -> Iterator[Row]:
     """Each key with its default, its docstring, and the option that overrides it."""
     docs = _field_docs(type(table))
-    flags = {option.flag.key: f" `{Option(name)}`" for name, option in OPTIONS.items()}
-    for name, default in msgspec.structs.asdict(table).items():
+    for name in keys.names_in(type(table)):
+        docs |= _field_docs(keys.part_type(name))
+    flags = {option.flag.key: f" `{Option(name)}`" for name, option in all_options().items()}
+    for name, default in _defaults(table).items():
         if not isinstance(default, msgspec.Struct) and name != "system_settings":
             value = f"{default:g}" if isinstance(default, float) else json.dumps(default)
             yield f"`{name} = {value}`" if default else f"`{name}`", docs[name] + flags.get(prefix + name, "")

@@ -17,34 +17,28 @@ import itertools
 import json
 import os
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
-from fnmatch import fnmatchcase
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import unquote
 
 import tomli_w
 
+from onethrone.extension import ExtensionPoint, Loader, PluginError
 from onethrone.harness import UsageError
 from onethrone.harness.plan import left_out, original_system, supplies
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
 from onethrone.harness.results import shrink_file
-from onethrone.harness.systems import notation
+from onethrone.harness.systems import registry
 from onethrone.harness.util import masking, secret_detection
 from onethrone.harness.util.filesystem import files, private_files, saved_copies
 from onethrone.harness.util.formats import toml
-from onethrone.plugins.applications.plan.schema import COPIES, VARIABLE
-from onethrone.plugins.compose import copies
-from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
-from onethrone.plugins.kubernetes.plan.schema import FILE_KEYS
-from onethrone.plugins.leases.systems.file import store_file
-from onethrone.plugins.system_files import placeholders, programs
 
 PLAN = "plan.toml"
-_PATTERN_TABLES = ("patterns", "imports", "events", "guarantees", "refusals")
-"""The tables of a system file that describe logs, where `token=` is followed by a regular expression."""
-_LOGIN_HEADER = re.compile(r"[\w-]*Authorization: (?:\w+ )?(?P<secret>.+)", re.IGNORECASE)
+TEST_PREFIX = f"{shrink_file.TEST}/"
+"""The start of the names of a generated test's files in the archive."""
+_CORE_KINDS = ("plan", "system", "test", "file")
 _SECRETS_PER_ITEM_MAX = 1000
 """Each one slows down the search through the logs.  A private key has up to 50 lines."""
 _TEST_OPTION = re.compile(r"^(SETTINGS = |    guarantees=|    promises=|    workload=)(.*?)(,?)$", re.MULTILINE)
@@ -54,16 +48,20 @@ Release 0.5 wrote `promises` for `guarantees`."""
 
 
 @dataclass
-class _Input:
+class InputFile:
     """One of the files that are needed to repeat a run.
 
-    `kind` is "plan", "system", "compose", "test", or "file" for any other file. `data` is the parsed document for the
-    first three kinds, and the text for the others.
+    Attributes:
+        path: The file in the run's folder.
+        kind: "plan" or "system" for TOML, "test" or "file" for text, or a plug-in's own word for a JSON document.
+        data: The parsed document, or the text.
+        source: For a copy, the path of its original as the user wrote it. Default: its name, percent-decoded.
     """
 
     path: Path
     kind: str
     data: Any
+    source: str = ""
 
     def __post_init__(self) -> None:
         """Saves the data as JSON in `original`, so that later changes to it can be detected."""
@@ -73,9 +71,87 @@ class _Input:
         """Returns the bytes to pack: the original file, unless `data` has changed or `must_rewrite` is set."""
         if not must_rewrite and json.dumps(self.data, default=str) == self.original:
             return files.read(self.path)
-        if self.kind == "compose":
+        if self.kind not in _CORE_KINDS:
             return f"{json.dumps(self.data, indent=1, ensure_ascii=False)}\n".encode()
         return (tomli_w.dumps(self.data, multiline_strings=True) if isinstance(self.data, dict) else self.data).encode()
+
+
+class Dialect(NamedTuple):
+    """How a file writes its values: which ones are `harmless` there, and how to `unescape` a secret."""
+
+    harmless: Collection[str] = ()
+    unescape: Callable[[str], str] = str
+
+
+_PLAIN = Dialect()
+
+
+@dataclass(frozen=True, kw_only=True)
+class PackAdvice:
+    """What a plug-in tells the sender of a pack.
+
+    Attributes:
+        variables: The environment variables that the recipient must set.
+        is_masked: For each secret that the run itself kept out of its files, whether it was also masked in the logs.
+        packed_hosts: The hosts for whose uploads the pack has a copy or a marker.
+        how_to_send: Advice for local programs, by their origin. None means that the recipient does not need it.
+        notes: Other lines to print.
+        options: What the recipient must add to `onethrone run`.
+    """
+
+    variables: Sequence[str] = ()
+    is_masked: Mapping[str, bool] = field(default_factory=dict)
+    packed_hosts: Sequence[str] = ()
+    how_to_send: Mapping[str, str | None] = field(default_factory=dict)
+    notes: Sequence[str] = ()
+    options: Sequence[str] = ()
+
+
+class Packing(supplies.Unpacking):
+    """Keeps a plug-in's secrets and local paths out of a pack (`Planning.packing`). Override what you need.
+
+    The core already searches every string of a plan for secrets. All installed plug-ins are asked about every pack,
+    because a run's plan may be corrupt, and guessing wrong would leak a secret.
+    """
+
+    def read_copy(self, inputs: Inputs, path: Path) -> InputFile | None:
+        """Reads a file that was copied for the system, or returns None if it is not one of the plug-in's."""
+        return None
+
+    def read_other(self, name: str, path: Path) -> InputFile | None:
+        """Reads any other file of the run if a rerun needs it, or returns None. `name` is its path in the archive."""
+        return None
+
+    def mark_files(self, inputs: Inputs) -> None:
+        """Leaves out files with `Inputs.file_item`, and replaces their paths or adds them to `Inputs.local_paths`."""
+
+    def replace_paths(self, inputs: Inputs) -> None:
+        """Applies `Inputs.marked_path` to the plug-in's documents, now that all left-out files are known."""
+
+    def mark_secrets(self, inputs: Inputs, file: InputFile) -> Collection[str]:
+        """Replaces the secrets in a document, in place. Returns the top-level keys that the core must leave alone."""
+        return ()
+
+    def advice(self, run: Path) -> PackAdvice:
+        """Returns what the sender of this run needs to know."""
+        return PackAdvice()
+
+
+class _Declared(Protocol):
+    @property
+    def packing(self) -> Loader[Packing] | None: ...
+
+    @property
+    def rank(self) -> int: ...
+
+
+_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+
+
+def packers() -> list[Packing]:
+    """Returns the `Packing` of each installed plug-in, by rank."""
+    declared = sorted((planning for _, planning in _PLANNING.installed()), key=lambda planning: planning.rank)
+    return [planning.packing() for planning in declared if planning.packing]
 
 
 class Inputs:
@@ -90,6 +166,11 @@ class Inputs:
         in_files: Maps each secret value in a left-out file to its name.
         origins: Maps each left-out file to its path on the sender's machine.
         dropped: The names of files that must not be packed.
+        names: Maps each file to pack to its name in the archive.
+        local_paths: The texts that stand for a left-out file in settings and in documents.
+        projects: The folders from which the user named files.
+        systems: The run's system file, and then the generated test's copy of it.
+        settings: The system's settings in the plan, without markers.
     """
 
     def __init__(self, paths: Mapping[str, Path], uploaded: Collection[str]) -> None:
@@ -97,15 +178,14 @@ class Inputs:
         self.in_files: dict[str, str] = {}
         self.origins: dict[Item, Path] = {}
         self.dropped: set[str] = set()
-        self._names = {path: name for name, path in paths.items()}
+        self.names = {path: name for name, path in paths.items()}
         self._uploaded = uploaded
-        self._inputs: dict[str, _Input] = {}
-        self._local_paths: dict[str, Item] = {}
-        """The texts that stand for a left-out file in settings and in Compose files."""
-        self._projects: list[Path] = []
-        """The folders from which the user named files."""
-        self._systems: list[Path] = []
-        self._settings: dict[str, Any] = {}
+        self._packers = packers()
+        self._inputs: dict[str, InputFile] = {}
+        self.local_paths: dict[str, Item] = {}
+        self.projects: list[Path] = []
+        self.systems: list[Path] = []
+        self.settings: dict[str, Any] = {}
         if PLAN in paths:
             # A corrupt plan cannot be run, so it is masked like a log.
             with contextlib.suppress(UsageError, RecursionError):
@@ -117,39 +197,39 @@ class Inputs:
     def _read(self, paths: Mapping[str, Path]) -> None:
         """Loads the plan, the system files with their copied files, and the generated tests from among `paths`."""
         plan = toml.read(paths[PLAN])
-        self._inputs[PLAN] = _Input(paths[PLAN], "plan", plan)
-        self._settings = placeholders.defaults(_settings_of(plan), [])
+        self._inputs[PLAN] = InputFile(paths[PLAN], "plan", plan)
+        self.settings = dict(_settings_of(plan))
         for system in left_out.systems_of(plan):
             names = (str(system), f"{shrink_file.TEST}/{system.name}")
-            self._systems += [paths[name] for name in names if name in paths]
-        for system in self._systems:
-            self._projects += filter(None, [original_system.noted_folder(system), saved_copies.origin(system)])
-            for path in filter(self._names.__contains__, left_out.files_of(system)):
+            self.systems += [paths[name] for name in names if name in paths]
+        for system in self.systems:
+            if not registry.loader_of(str(system)):
+                raise PluginError(f"no plug-in can find the secrets in {system}. Install the one that the run used.")
+            self.projects += filter(None, [original_system.noted_folder(system), saved_copies.origin(system)])
+            for path in filter(self.names.__contains__, left_out.files_of(system)):
                 self._read_copy(path, system)
         for name, path in paths.items():
             if re.fullmatch(rf"{shrink_file.TEST}/test_\w+\.toml", name) and name not in self._inputs:
-                self._inputs[name] = _Input(path, "plan", toml.read(path))
+                self._inputs[name] = InputFile(path, "plan", toml.read(path))
             elif re.fullmatch(rf"{shrink_file.TEST}/test_\w+\.py", name):
-                self._inputs[name] = _Input(path, "test", saved_copies.text_of(path))
-            elif fnmatchcase(name, f"{shrink_file.TEST}/{left_out.TEST_APPLICATIONS}"):
-                self._inputs[name] = _Input(path, "plan", toml.read(path, noun="application file"))
-            elif name.removeprefix(f"{shrink_file.TEST}/").startswith(f"{COPIES}/") and name not in self._inputs:
-                self._inputs[name] = _Input(path, "file", saved_copies.text_of(path))
+                self._inputs[name] = InputFile(path, "test", saved_copies.text_of(path))
+            elif name not in self._inputs:
+                known = (packer.read_other(name, path) for packer in self._packers)
+                if input_file := next(filter(None, known), None):
+                    self._inputs[name] = input_file
 
     def _read_copy(self, path: Path, system: Path) -> None:
         """Loads a file that the run copied for `system` as an input, or drops it if it is a note about the original."""
-        name = self._names[path]
+        name = self.names[path]
         if path.name in (saved_copies.ORIGIN, saved_copies.ORIGINAL):
             self.dropped.add(name)  # these notes point at the sender's disk, and have the digests of secret files
         elif supplies.is_system_file(path, system):
-            self._inputs[name] = _Input(path, "system", toml.read(path, noun="system file"))
-        elif copies.is_copy(path):
-            self._inputs[name] = _Input(path, "compose", json.loads(files.read(path)))
-            self._projects.append(Path(self._inputs[name].data[copies.KEY]["origin"]).parent)
+            self._inputs[name] = InputFile(path, "system", toml.read(path, noun="system file"))
         else:
-            self._inputs[name] = _Input(path, "file", saved_copies.text_of(path))
+            known = [file for packer in self._packers if (file := packer.read_copy(self, path))]
+            self._inputs[name] = known[0] if known else InputFile(path, "file", saved_copies.text_of(path))
 
-    def _of_kind(self, *kinds: str) -> list[_Input]:
+    def of_kind(self, *kinds: str) -> list[InputFile]:
         """Returns the inputs of these kinds, except for dropped ones."""
         return [
             input_file
@@ -157,165 +237,49 @@ class Inputs:
             if input_file.kind in kinds and name not in self.dropped
         ]
 
+    @property
+    def _plugin_kinds(self) -> set[str]:
+        return {input_file.kind for input_file in self._inputs.values()}.difference(_CORE_KINDS)
+
     # ---- step 1 ------------------------------------------------------------------------------------------------------
 
     def mark_files(self) -> None:
         """Replaces the path of each file that the pack will not contain with a marker."""
-        for system in self._of_kind("system"):
-            settings = self._settings_for(system.path)
-            _choose_tables(system.data, settings)
-            self._mark_secret_files(system, settings)
-            self._mark_uploads(system, settings)
-        for plan in self._of_kind("plan"):
-            self._mark_application_files(plan)
-            self._mark_kubernetes_files(plan)
-        for compose in self._of_kind("compose"):
-            for path in copies.mounts_left_behind(compose.path):
-                if not MARKER.search(path):
-                    self._local_paths[path] = self._file_item(Path(path.replace("$$", "$")))
+        for packer in self._packers:
+            packer.mark_files(self)
         named = self._texts_that_may_be_paths()
-        self._local_paths |= {path: self._file_item(Path(path)) for path in self._uploaded if path in named}
-        for input_file in self._of_kind("compose"):
-            self._mark_compose_paths(input_file.data)
-        for input_file in self._of_kind("plan", "system", "test"):
-            _change_settings(input_file, lambda settings: left_out.map_texts(settings, self._marked_path))
+        self.local_paths |= {path: self.file_item(Path(path)) for path in self._uploaded if path in named}
+        for packer in self._packers:
+            packer.replace_paths(self)
+        for input_file in self.of_kind("plan", "system", "test"):
+            _change_settings(input_file, lambda settings: left_out.map_texts(settings, self.marked_path))
             _change_references(input_file, self._marked_reference)
-        for input_file in self._of_kind("file"):
+        for input_file in self.of_kind("file"):
             if private_files.has_private_key(input_file.path):
                 self._mark_whole_file(input_file)
 
     def _texts_that_may_be_paths(self) -> list[str]:
-        """Returns every string value in the plans and the Compose files."""
+        """Returns every string value in the plans and the plug-ins' documents."""
         texts: list[str] = []
-        left_out.map_texts([input_file.data for input_file in self._of_kind("plan", "compose")], texts.append)
+        left_out.map_texts([input_file.data for input_file in self.of_kind("plan", *self._plugin_kinds)], texts.append)
         return texts
 
-    def _mark_compose_paths(self, document: dict[str, Any]) -> None:
-        """Replaces left-out paths in a Compose document's images, volume sources, secrets and configs, in place.
-
-        Other keys are left alone, because the target of a mount is often the same text as its source.
-        """
-        services = list(document.get("services", {}).values())
-        volumes = [volume for service in services for volume in service.get("volumes", ())]
-        contents = [*document.get("secrets", {}).values(), *document.get("configs", {}).values()]
-        for key, tables in (("image", services), ("source", volumes), ("file", contents)):
-            for table in tables:
-                if key in table:
-                    table[key] = self._marked_path(table[key])
-
-    def _marked_path(self, text: str) -> str:
+    def marked_path(self, text: str) -> str:
         """Returns the marker for `text` if it is the path of a left-out file, and otherwise `text`."""
-        return self._local_paths[text].marker if text in self._local_paths else text
+        return self.local_paths[text].marker if text in self.local_paths else text
 
     def _marked_reference(self, reference: str) -> str:
         """Leaves out the file of a `FILE.py:NAME` reference, and returns `MARKER:NAME`. Others are unchanged."""
         file, _, name = reference.rpartition(":")
-        return f"{self._file_item(Path(file)).marker}:{name}" if file.endswith(".py") else reference
+        return f"{self.file_item(Path(file)).marker}:{name}" if file.endswith(".py") else reference
 
-    def _mark_secret_files(self, system: _Input, settings: dict[str, Any]) -> None:
-        """Puts a marker into each `[files]` entry whose copy is missing or secret, and drops the secret copies."""
-        document, path = system.data, system.path
-        for name, source in _entries(placeholders.with_settings(document, settings), "files", "from"):
-            copy, item = saved_copies.copy_path(path, source), None
-            if copy not in self._names:
-                item = self._file_item(self._original_folder(path) / source, source)
-            elif _is_secret_copy(copy, source, name):
-                self.dropped.add(self._names[copy])
-                item = self._file_item(self._original_folder(path) / source, source, copy)
-            if item:
-                document["files"][name] = {"from": item.marker}
-
-    def _mark_uploads(self, system: _Input, settings: dict[str, Any]) -> None:
-        """Leaves out the uploads and image archives in a system file's `[programs]`.
-
-        The path is replaced by a marker. If it comes from a setting, it is recorded so that the setting is marked
-        later.
-        """
-        document, path = system.data, system.path
-        filled = placeholders.with_settings(document, settings)
-        # With `{version}` still in its path, `bisect` finds the other releases on the receiver's machine.
-        unversioned = placeholders.with_settings(document, {**settings, "version": "{version}"})
-        for key in ("upload", "image"):
-            templates = dict(_entries(unversioned, "programs", key))
-            for name, chosen in _entries(filled, "programs", key):
-                source = templates.get(name, chosen)
-                if key == "image" and not programs.is_archive(source):
-                    continue
-                item = self._file_item(self._original_folder(path) / os.path.expanduser(source), source)
-                is_setting = re.fullmatch(r"\{\w+\}", str(document["programs"][name].get(key)))
-                if is_setting and path in self._systems:
-                    self._local_paths[chosen] = item
-                else:
-                    document["programs"][name] = unversioned["programs"].get(name, {}) | {key: item.marker}
-
-    def _mark_application_files(self, plan: _Input) -> None:
-        """Replaces the paths of application files that the pack omits with placeholders, in place in the plan.
-
-        A file is omitted if the run has no copy of it, or if the copy seems to hold a secret. Each application's
-        `original`, which has the user's own paths, is removed too.
-        """
-        for application in _applications_in(plan):
-            application.pop("original", None)  # it points at the sender's disk
-            for name, source in left_out.files_in(application).items():
-                path = plan.path.parent / source
-                if path not in self._names:
-                    application["files"][name] = self._file_item(path, name).marker
-                elif _is_secret_copy(path, name, name):
-                    self.dropped.add(self._names[path])
-                    application["files"][name] = self._file_item(Path(name), name, path).marker
-
-    def _mark_kubernetes_files(self, plan: _Input) -> None:
-        """Removes the sender's context from `[kubernetes]`, and marks the files that the run did not copy, in place."""
-        table = plan.data.get("kubernetes")
-        if not isinstance(table, dict):
-            return
-
-        def marked(path: str) -> str:
-            if not os.path.isabs(path) or "\0" in path:
-                return path
-            if path != table.get("directory") and not private_files.why_forbidden(path):
-                for file in kubernetes_copies.files_in(Path(path)):
-                    self.in_files |= kubernetes_copies.secrets_in(saved_copies.text_of(file))
-            return self._file_item(Path(path)).marker
-
-        table |= {key: left_out.map_texts(table[key], marked) for key in (*FILE_KEYS, "directory") if key in table}
-        for key in ("context", "allowed_cluster", "allowed_context", "pull_secret"):  # they name the sender's cluster
-            table.pop(key, None)
-
-    def _original_folder(self, system: Path) -> Path:
-        """Returns the folder to which a system file's paths were relative before the run copied the file.
-
-        The generated test's copy of the system file has the same original folder as the run's copy.
-        """
-        if system.is_relative_to(self._systems[-1].parent) and len(self._systems) > 1:
-            system = self._systems[0].parent / system.relative_to(self._systems[-1].parent)
-        folder = saved_copies.origin(system)
-        is_noted = folder != system.parent
-        return folder if is_noted else original_system.noted_folder(system) or folder
-
-    def _settings_for(self, path: Path) -> dict[str, Any]:
-        """Returns the settings for the system file `path`.
-
-        These are the plan's, except for a lock service, which gets its settings from the system file that names it.
-        """
-        if path in self._systems:
-            return self._settings
-        for system in self._of_kind("system"):
-            with contextlib.suppress(UsageError):
-                store = store_file(system.data, system.path, self._settings)
-                if store and Path(store.name) == path:
-                    version = {"version": store.version} if store.version else {}
-                    return notation.settings_table(store.settings) | version
-        return self._settings
-
-    def _mark_whole_file(self, input_file: _Input) -> None:
+    def _mark_whole_file(self, input_file: InputFile) -> None:
         """Leaves out a copied file, by replacing its whole content with a file marker."""
-        source = unquote(input_file.path.name)
-        source = source.partition("-")[2] if source.startswith(copies.MOUNT_PREFIX) else source
-        project = self._projects[0] if self._projects else Path("/")
-        input_file.data = self._file_item(project / source, source, input_file.path).marker
+        source = input_file.source or unquote(input_file.path.name)
+        project = self.projects[0] if self.projects else Path("/")
+        input_file.data = self.file_item(project / source, source, input_file.path).marker
 
-    def _file_item(self, path: Path, written: str = "", copy: Path | None = None) -> Item:
+    def file_item(self, path: Path, written: str = "", copy: Path | None = None) -> Item:
         """Registers a file as left out, and returns its item, which has a unique name. Also learns the file's secrets.
 
         Args:
@@ -327,7 +291,7 @@ class Inputs:
         for item, origin in self.origins.items():
             if origin == path:
                 return item
-        relative = [str(path.relative_to(folder)) for folder in self._projects if folder in path.parents]
+        relative = [str(path.relative_to(folder)) for folder in self.projects if folder in path.parents]
         is_usable = saved_copies.is_below(written) and not written.startswith("~")
         names = [str(PurePosixPath(written))] if is_usable else relative
         names += [path.name or "files", *(f"{number}/{path.name}" for number in range(2, len(self.origins) + 3))]
@@ -351,34 +315,18 @@ class Inputs:
 
     def mark_named_secrets(self) -> None:
         """Replaces each value that looks like a secret, by its name or its form, with a marker."""
-        for input_file in self._of_kind("plan", "test", "system"):
-            if input_file.kind != "system" or input_file.path in self._systems:
+        for input_file in self.of_kind("plan", "test", "system"):
+            if input_file.kind != "system" or input_file.path in self.systems:
                 _change_settings(input_file, self._marked_settings)
-        for input_file in self._of_kind("plan", "system"):
-            applications = _applications_in(input_file)
-            for application in applications:
-                self._mark_application_secrets(application)
-            if input_file.data not in applications:
-                input_file.data = {
-                    key: nested if key in (*_PATTERN_TABLES, "applications") else self._marked(key, nested)
-                    for key, nested in input_file.data.items()
-                }
-        for input_file in self._of_kind("compose"):
-            for table in input_file.data.keys() & {"services", "configs"}:
-                input_file.data[table] = self._marked(table, input_file.data[table], is_compose=True)
-        for input_file in self._of_kind("file"):
+        for input_file in (*self.of_kind("plan", "system"), *self.of_kind(*self._plugin_kinds)):
+            done = {"guarantees", *(key for packer in self._packers for key in packer.mark_secrets(self, input_file))}
+            input_file.data = {
+                key: nested if key in done else self.marked(key, nested) for key, nested in input_file.data.items()
+            }
+        for input_file in self.of_kind("file"):
             file_name = input_file.path.name
             is_code = Path(unquote(file_name)).suffix in private_files.SOURCE_CODE and not file_name.endswith(".sh")
-            input_file.data = self._marked_text(input_file.data, secret_detection.WELL_KNOWN, is_code=is_code)
-
-    def _mark_application_secrets(self, application: dict[str, Any]) -> None:
-        """Replaces the secrets in an application's table with placeholders, in place. Its `files` are left alone."""
-        headers = application["headers"] if isinstance(application.get("headers"), dict) else {}
-        for name, value in headers.items():
-            login = _LOGIN_HEADER.fullmatch(f"{name}: {value}")
-            if login and isinstance(value, str) and not (VARIABLE.search(value) or MARKER.search(value)):
-                headers[name] = value.removesuffix(login["secret"]) + self._secret_item(name, login["secret"]).marker
-        application |= {key: self._marked(key, value) for key, value in application.items() if key != "files"}
+            input_file.data = self._marked_text(input_file.data, Dialect(secret_detection.WELL_KNOWN), is_code=is_code)
 
     def _marked_settings(self, settings: dict[str, Any]) -> dict[str, Any]:
         """Returns the settings with markers in place of their secrets.
@@ -392,45 +340,40 @@ class Inputs:
                 item = Item(NUMBER if is_number else SECRET, _identifier(name))
                 self.secrets[str(value)] = item
                 marked[name] = item.marker
-        return {name: marked.get(name) or self._marked(name, value) for name, value in settings.items()}
+        return {name: marked.get(name) or self.marked(name, value) for name, value in settings.items()}
 
-    def _marked(self, name: str, value: Any, *, is_compose: bool = False, depth: int = 0) -> Any:
+    def marked(self, name: str, value: Any, dialect: Dialect = _PLAIN, depth: int = 0) -> Any:
         """Returns a TOML or JSON value with markers in place of its secrets, at any depth. `name` is its key."""
         if isinstance(value, dict) and depth < left_out.DEPTH_MAX:
             return {
-                key: nested
-                if key in ("from", "when")
-                else self._marked(key, nested, is_compose=is_compose, depth=depth + 1)
+                key: nested if key in ("from", "when") else self.marked(key, nested, dialect, depth + 1)
                 for key, nested in value.items()
             }
         if isinstance(value, list) and depth < left_out.DEPTH_MAX:
             # In a command such as ["--password", "tiger"], a word is named by the flag before it.
             flags = [word if re.fullmatch(r"--?[\w.-]+", str(word)) else "" for word in ["", *value]]
             return [
-                self._marked(str(flag).lstrip("-"), nested, is_compose=is_compose, depth=depth + 1)
+                self.marked(str(flag).lstrip("-"), nested, dialect, depth + 1)
                 for flag, nested in zip(flags, value, strict=False)
             ]
         if not isinstance(value, str):
             return value
-        harmless = secret_detection.WELL_KNOWN if is_compose else ()
         is_whole = secret_detection.is_secret(name, value) and not value.startswith("--") and "\n" not in value.strip()
-        if is_whole and value not in harmless and not re.search(r"\{\w+\}|<left-out ", value):
-            return self._secret_item(name, value.replace("$$", "$") if is_compose else value).marker
-        return self._marked_text(value, harmless, is_compose=is_compose)
+        if is_whole and value not in dialect.harmless and not re.search(r"\{\w+\}|<left-out ", value):
+            return self.secret_item(name, dialect.unescape(value)).marker
+        return self._marked_text(value, dialect)
 
-    def _marked_text(
-        self, text: str, harmless: Collection[str], *, is_code: bool = False, is_compose: bool = False
-    ) -> str:
-        """Returns the text with a marker in place of each detected secret, except for the values in `harmless`."""
+    def _marked_text(self, text: str, dialect: Dialect, *, is_code: bool = False) -> str:
+        """Returns the text with a marker in place of each detected secret, except for the dialect's harmless ones."""
         parts, end = [], 0
         for found in secret_detection.find(text, is_code=is_code):
-            if found.value not in harmless:
-                value = found.value.replace("$$", "$") if is_compose else found.value
-                parts += [text[end : found.start], self._secret_item(found.name, value).marker]
+            if found.value not in dialect.harmless:
+                value = dialect.unescape(found.value)
+                parts += [text[end : found.start], self.secret_item(found.name, value).marker]
                 end = found.start + len(found.value)
         return "".join([*parts, text[end:]])
 
-    def _secret_item(self, name: str, value: str) -> Item:
+    def secret_item(self, name: str, value: str) -> Item:
         """Returns the item for a secret value. A new value is registered under a unique name based on `name`."""
         if value not in self.secrets:
             self.secrets[value] = self._free_item(_identifier(name))
@@ -438,7 +381,7 @@ class Inputs:
 
     def _free_item(self, name: str) -> Item:
         """Returns a secret item called `name`, with a number added if a setting or another secret has that name."""
-        taken = {*self._settings, *(item.name for item in self.secrets.values())}
+        taken = {*self.settings, *(item.name for item in self.secrets.values())}
         names = [name, *(f"{name}_{number}" for number in range(2, len(taken) + 3))]
         return Item(SECRET, next(name for name in names if name not in taken))
 
@@ -455,7 +398,7 @@ class Inputs:
 
         def marker_for(match: re.Match[str]) -> str:
             is_marker = match[1] is not None
-            return match[0] if is_marker else self._secret_item(distinctive[match[0]], match[0]).marker
+            return match[0] if is_marker else self.secret_item(distinctive[match[0]], match[0]).marker
 
         def marked(text: str) -> str:
             return pattern.sub(marker_for, text)
@@ -464,29 +407,29 @@ class Inputs:
             return mask.is_in(MARKER.sub(" ", text).encode(errors="surrogatepass"))
 
         def marked_value(text: str) -> str:
-            return self._secret_item("value", text).marker if still_has_secret(marked(text)) else marked(text)
+            return self.secret_item("value", text).marker if still_has_secret(marked(text)) else marked(text)
 
-        for input_file in self._of_kind("plan", "system", "compose"):
+        for input_file in self.of_kind("plan", "system", *self._plugin_kinds):
             input_file.data = left_out.map_texts(input_file.data, marked_value)
-        for input_file in self._of_kind("file"):
+        for input_file in self.of_kind("file"):
             if private_files.is_public_key(input_file.path):  # it may share a line with its private key
                 continue
             is_binary = not input_file.data  # a binary file is read as empty text
             input_file.data = marked(input_file.data)
             if still_has_secret(input_file.data) or (is_binary and mask.is_in(files.read(input_file.path))):
                 self._mark_whole_file(input_file)
-        for input_file in self._of_kind("test"):
+        for input_file in self.of_kind("test"):
             _change_settings(input_file, lambda settings: left_out.map_texts(settings, marked_value))
             self._mask_test(input_file, mask)
 
-    def _mask_test(self, test: _Input, mask: masking.Mask) -> None:
+    def _mask_test(self, test: InputFile, mask: masking.Mask) -> None:
         """Masks secrets in a generated test, whose docstring and comments may quote a log.
 
         If there are secrets and the test's options cannot be parsed, the test is dropped from the pack.
         """
         options = [match[2] for match in _TEST_OPTION.finditer(test.data)]
         if (self.secrets or mask.secrets) and any(_literal(option) is None for option in options):
-            self.dropped.add(self._names[test.path])  # an older version wrote it, in a form that we cannot change
+            self.dropped.add(self.names[test.path])  # an older version wrote it, in a form that we cannot change
         test.data = "\n".join(line if MARKER.search(line) else mask.text(line) for line in test.data.split("\n"))
 
     # ---- the result --------------------------------------------------------------------------------------------------
@@ -506,14 +449,15 @@ class Inputs:
         """Returns all strings of the inputs, except for generated Python tests, as one text without the markers."""
         texts: list[str] = []
         left_out.map_texts(
-            [input_file.data for input_file in self._of_kind("plan", "system", "compose", "file")], texts.append
+            [input_file.data for input_file in self.of_kind("plan", "system", *self._plugin_kinds, "file")],
+            texts.append,
         )
         return MARKER.sub(" ", "\n".join(texts))
 
     def items(self) -> list[Item]:
         """Returns the left-out files and secrets that the receiver has to supply."""
         return left_out.items_in(
-            [input_file.data for input_file in self._of_kind("plan", "system", "compose", "file", "test")]
+            [input_file.data for input_file in self.of_kind("plan", "system", *self._plugin_kinds, "file", "test")]
         )
 
 
@@ -524,33 +468,7 @@ def _settings_of(plan: dict[str, Any]) -> dict[str, Any]:
     return next((table for table in tables if isinstance(table, dict)), {})
 
 
-def _applications_in(input_file: _Input) -> list[dict[str, Any]]:
-    """Returns the application tables in a file: a plan's `[[applications]]`, or an application file as one table."""
-    if input_file.path.match(left_out.TEST_APPLICATIONS):
-        return [input_file.data]
-    return left_out.applications_of(input_file.data)
-
-
-def _choose_tables(document: dict[str, Any], settings: dict[str, Any]) -> None:
-    """Replaces a conditional `[files]` or `[programs]` table with the branch that the run used, in place."""
-    filled = placeholders.with_settings(document, settings)
-    for table in ("files", "programs"):
-        if isinstance(filled.get(table), dict) and "when" in document[table]:
-            document[table] = filled[table]
-
-
-def _entries(document: dict[str, Any], table: str, key: str) -> Iterator[tuple[str, str]]:
-    """Yields the name of each entry in `[files]` or `[programs]` with its path under `key`, unless that is a marker."""
-    entries = document.get(table)
-    if not isinstance(entries, dict):
-        return
-    for name, entry in entries.items():
-        path = entry.get(key) if isinstance(entry, dict) else None
-        if isinstance(path, str) and "\0" not in path and not MARKER.search(path):
-            yield name, path
-
-
-def _is_secret_copy(copy: Path, source: str, target: str) -> bool:
+def is_secret_copy(copy: Path, source: str, target: str) -> bool:
     """Returns True if a copied file looks secret by its content, its local path (`source`) or its name on the hosts."""
     path = PurePosixPath(source)
     is_in_secret_folder = (
@@ -576,7 +494,7 @@ def _as_pattern(secret: str) -> str:
     return rf"(?<![A-Za-z0-9]){re.escape(secret)}(?![A-Za-z0-9])"
 
 
-def _change_settings(input_file: _Input, change: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+def _change_settings(input_file: InputFile, change: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
     """Applies `change` to the system's settings in a plan, a system file or a generated test, in place."""
     if input_file.kind == "test":
         _change_test(input_file, ("SETTINGS",), lambda value: change(value) if isinstance(value, dict) else value)
@@ -586,7 +504,7 @@ def _change_settings(input_file: _Input, change: Callable[[dict[str, Any]], dict
         settings.update(change(settings))
 
 
-def _change_references(input_file: _Input, change: Callable[[str], str]) -> None:
+def _change_references(input_file: InputFile, change: Callable[[str], str]) -> None:
     """Applies `change` to the references to custom guarantees and the custom workload in a plan or a test, in place."""
     if input_file.kind == "test":
         _change_test(
@@ -598,7 +516,7 @@ def _change_references(input_file: _Input, change: Callable[[str], str]) -> None
                 table[key] = left_out.map_texts(table[key], change)
 
 
-def _change_test(test: _Input, names: tuple[str, ...], change: Callable[[Any], Any]) -> None:
+def _change_test(test: InputFile, names: tuple[str, ...], change: Callable[[Any], Any]) -> None:
     """Applies `change` to the literal values of the options `names` in a generated test's source code, in place."""
 
     def changed_line(match: re.Match[str]) -> str:

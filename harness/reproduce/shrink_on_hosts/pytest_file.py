@@ -37,7 +37,7 @@ import tomli_w
 
 from onethrone.checker.text.plural import plural
 from onethrone.extension import NO_PARTS
-from onethrone.harness.plan import custom, keys, original_system, trust
+from onethrone.harness.plan import custom, keys, original_system, system_inputs, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.original_system import Original
 from onethrone.harness.plan.platform import platform_traits
@@ -55,7 +55,6 @@ from onethrone.harness.runs.series import goals
 from onethrone.harness.runs.series.odds import miss_probability
 from onethrone.harness.systems import notation, registry
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.leases.systems import file as system_file
 
 MISS_MAX = 0.05
 """The accepted probability that the test passes on a bad release."""
@@ -204,7 +203,7 @@ def _write(
     if folder.name == PACKED_TEST:
         code = code.without_project()
     if code.is_copy:
-        system_file.copy(Path(plan.system), folder / Path(plan.system).name, _setting_values(plan))
+        system_inputs.copy(Path(plan.system), folder / Path(plan.system).name, _setting_values(plan))
     definitions, keywords = list(code.definitions()), list(_keywords(plan, code))
     if original and "system" not in original.options:  # the system file was generated from these options
         keywords[:0] = [f"{keyword}={code.literal(value)}," for keyword, value in original.options.items()]

@@ -24,6 +24,8 @@ ORIGIN, ORIGINAL = "@uploads", "@original"
 
 The names of copies are percent-encoded, so none clashes.
 """
+NESTED = "@store"
+"""The subfolder for the copy of another system file that the system file names."""
 _PATH_BYTES_MAX = 4096
 BYTES_MAX = 1 << 20
 """Maximum size of one file in `[files]`. Larger files must be uploads in `[programs]`."""
@@ -94,3 +96,49 @@ def note_origin(system_file: Path, target: Path) -> None:
 def copy_path(system_file: Path, source: str) -> Path:
     """Returns the path at which a copied system file keeps its copy of the file `source`."""
     return folder_of(system_file) / quote(source, safe="", errors="replace")
+
+
+def copies_of(description: Path) -> list[Path]:
+    """Returns the files that a run copied for a system file and the system files nested in it.
+
+    The note about the original is left out, because it has its own seal.
+    """
+    folder = folder_of(description)
+    paths = [path for path in _entries(folder) if path.name not in (NESTED, ORIGINAL)]
+    for entry in _entries(folder / NESTED):
+        paths += _entries(entry) or [entry]
+    return paths
+
+
+def _entries(folder: Path) -> list[Path]:
+    """Returns the sorted entries of a folder, or an empty list if it cannot be listed."""
+    try:
+        return sorted(folder.iterdir())
+    except (OSError, ValueError):
+        return []
+
+
+def is_in_run(path: Path) -> bool:
+    """Returns True if the path is inside a run's folder after symlinks are resolved."""
+    return provenance.in_run(Path(os.path.realpath(path)))
+
+
+def content_of(path: Path) -> bytes:
+    """Returns the bytes of a file, or b"" if it cannot be read. The code that uses the file reports that error."""
+    try:
+        return files.read(path, files.PLAN_BYTES_MAX)
+    except (OSError, ValueError):
+        return b""
+
+
+def shown_text(file: Path) -> str:
+    """Returns a file's text for the list of untrusted content, or a notice that says why it is left out.
+
+    A file outside a run's folder is never shown, because it may be one of the user's secrets.
+    """
+    if not is_in_run(file):
+        return "(sent from this machine to each host; the content is not shown, because it may be private)"
+    content = content_of(file)
+    if not content or b"\0" in content:
+        return "NOT SHOWN (empty, unreadable, too large, or not text); it is sent to each host"
+    return content.decode(errors="replace")

@@ -20,7 +20,8 @@ from msgspec.structs import replace
 
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import Message, Option, Text, UsageError
-from onethrone.harness.plan.options import ApplicationSpec
+from onethrone.harness.plan.option_steps import OptionSteps, PlanRequest
+from onethrone.harness.plan.options import OptionValues, StrPath
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
@@ -29,12 +30,32 @@ from onethrone.plugins.applications.plan import files as application_files
 from onethrone.plugins.applications.plan.files import Applications
 from onethrone.plugins.applications.plan.schema import ApplicationPlan
 
+ApplicationSpec = StrPath | Mapping[str, Any]
+
 NONE = "none"
 """The value of --application that removes the applications of a plan or a saved run."""
 OPTION = Option("application")
 
 _URL = re.compile(r"(?:[A-Z]+ +)?(?:[A-Za-z][\w+.-]*://\S*|[\w.-]+:\d+(?:/\S*)?)")
 """Also matches `api:8080/products`, so that the error asks for `http://`, instead of calling it an unknown command."""
+
+
+class ApplicationSteps(OptionSteps):
+    """Applies --application, and completes the applications of a plan."""
+
+    def takes_uploads(self, options: OptionValues) -> bool:
+        return has_command(options)
+
+    def with_options(self, plan: Plan, options: OptionValues) -> Plan:
+        return plan if options.get("application") is None else plan.replace(applications=given_applications(options))
+
+    def completed(self, plan: Plan, options: OptionValues) -> Plan:
+        if options.get("application"):
+            check_given(plan)
+        return application_checks.completed(plan)
+
+    def finished(self, plan: Plan, request: PlanRequest) -> tuple[Plan, list[Text]]:
+        return plan, list(notices(plan.applications))
 
 
 def table_of(spec: ApplicationSpec) -> Document:
@@ -66,7 +87,7 @@ def specs_of(options: Mapping[str, Any]) -> list[ApplicationSpec]:
     return [spec for spec in specs if spec != NONE]
 
 
-def applications_of(options: Mapping[str, Any]) -> Applications | None:
+def given_applications(options: Mapping[str, Any]) -> Applications | None:
     """Returns the applications that the options describe, or None if there are none. Raises UsageError."""
     applications = tuple(_application(spec, options) for spec in specs_of(options))
     if not any(application.command for application in applications):

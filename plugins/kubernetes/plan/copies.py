@@ -7,15 +7,18 @@ that path with a marker (`harness.plan.left_out`), so the receiver has to supply
 from __future__ import annotations
 
 import itertools
+import os
 import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+from onethrone.extension import Parts
 from onethrone.harness import Message, Option, Text
+from onethrone.harness.plan.key_files import KeyFiles
 from onethrone.harness.util import masking, secret_detection
 from onethrone.harness.util.filesystem import files, private_files, saved_copies
-from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
+from onethrone.plugins.kubernetes.plan.schema import FILE_KEYS, KubernetesPart, KubernetesPlan
 
 COPIES = "kubernetes.files"
 KUSTOMIZE_S = 60.0
@@ -34,6 +37,25 @@ _NAMED_VALUES = (
 )
 """A container's environment variables and arguments, whose names and values are separate strings."""
 _SECRET_REFERENCE = re.compile(r"secret_?name$|^existing\w*secret|pullsecrets?$", re.IGNORECASE)
+
+
+class ManifestFiles(KeyFiles):
+    """The manifests, values and local chart under `[kubernetes]`."""
+
+    def named_files(self, key: str, value: str, folder: Path) -> dict[Path, str]:
+        if key.removeprefix("kubernetes.") not in FILE_KEYS:
+            return {}
+        path = Path(os.path.realpath(folder / value))
+        is_saved = os.path.exists(path) and path.is_relative_to(folder)
+        return {file: file.name for file in files_in(path)} if is_saved else {}
+
+    def with_paths(self, parts: Parts, folder: Path) -> Parts:
+        part = parts.get(KubernetesPart)
+        return parts.including(KubernetesPart(part.kubernetes.with_paths(folder))) if part else parts
+
+    def with_copies(self, parts: Parts, folder: Path) -> Parts:
+        part = parts.get(KubernetesPart)
+        return parts.including(KubernetesPart(with_copies(part.kubernetes, folder))) if part else parts
 
 
 def with_copies(table: KubernetesPlan, folder: Path) -> KubernetesPlan:

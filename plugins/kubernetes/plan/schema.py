@@ -21,6 +21,8 @@ from onethrone.harness.plan.keys import HasParts, PlanPart
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, PodTraits
 
+LABELED = "labeled"
+"""The system of a plan with `leader_label` or `leader_lease`."""
 API_SERVER = "api-server"
 """The entry of `coordinators`, and the name of the host, that stands for the Kubernetes API server."""
 DEFAULT_IMAGE = "onethrone.invalid/agent:1"
@@ -182,7 +184,7 @@ class KubernetesPart(PlanPart, frozen=True):
     kubernetes: KubernetesPlan = KubernetesPlan()
 
     def default_system(self) -> str | None:
-        return "labeled" if self.kubernetes.marks_leader else None
+        return LABELED if self.kubernetes.marks_leader else None
 
 
 def kubernetes_of(plan: HasParts) -> KubernetesPlan:

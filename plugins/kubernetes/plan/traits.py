@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from onethrone.harness import Message, Option
 from onethrone.harness.plan.platform import PlatformTraits
 from onethrone.harness.plan.schema import Plan
 
@@ -17,6 +18,10 @@ def read_traits(plan: Plan) -> PlatformTraits | None:
         location=f"the Kubernetes context {table.context}",
         provides_hosts=True,
         check_options="--allow-context NAME --dry-run",
+        hosts_refusal=(
+            "this plan runs on Kubernetes, where the pods are the hosts",
+            Message("Remove this option. To use another cluster, add ", Option("allow_context", "NAME"), "."),
+        ),
         manages_servers=False,
         why_not_configurable="the servers' settings come from your manifests or chart, and can only be changed there",
         is_disposable=not table.namespace,

@@ -1,4 +1,4 @@
-"""Reads and copies lease files, which are system files with the key `store`. docs/leases.md describes every key.
+"""Reads lease files, which are system files with the key `store`. docs/leases.md describes every key.
 
     store = "zookeeper"                    # or etcd@3.5.9/election_ms=500, or ./my-store.toml
     start = "python3 candidate.py"         # the candidate, which prints ACT while it leads
@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -28,11 +28,10 @@ from msgspec import Meta
 from onethrone.checker import catalog
 from onethrone.checker.model.schema import LookupTimes
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Ensemble, Port
+from onethrone.harness.systems.interface import Port
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, out_of_range
-from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.systems import stores, work_reports
 from onethrone.plugins.system_files import commands_on_host, images, placeholders, programs, schema, sources
@@ -42,8 +41,6 @@ NO_STORE = stores.NONE
 CANDIDATES = 3
 """The number of candidates in a run that names no hosts."""
 CANDIDATES_MIN = 2
-STORE_COPY = "@store"
-"""The subfolder for the copy of a lock service's file. It cannot clash, since copied names are percent-encoded."""
 _SPECIAL_VALUES = {"mutual-exclusion": ("always", "strict", "reported"), "failover": ("reported",)}
 """The allowed values of guarantees that differ from "always" and "reported". `failover` also takes a deadline."""
 
@@ -255,15 +252,15 @@ def store_problem(text: str) -> str | None:
 
 def _find_store(path: Path, name: str) -> Path:
     """Returns the absolute path of the lock service's file `name` for the lease file `path`, preferring its copy."""
-    copied = _store_copy(path, name)
+    copied = store_copy(path, name)
     if saved_copies.has_copies(path) and os.path.isfile(copied):
         return copied.absolute()
     return (path.parent / name).absolute()
 
 
-def _store_copy(path: Path, name: str) -> Path:
+def store_copy(path: Path, name: str) -> Path:
     """Returns the path at which a copied lease file `path` keeps its copy of the lock service's file `name`."""
-    return saved_copies.folder_of(path) / STORE_COPY / Path(name).name
+    return saved_copies.folder_of(path) / saved_copies.NESTED / Path(name).name
 
 
 def store_of(document: Document, settings: Mapping[str, placeholders.Value] | None = None) -> str:
@@ -286,42 +283,12 @@ def store_file(
     return store._replace(name=str(_find_store(path, store.name)))
 
 
-def compose_store(path: Path, settings: Mapping[str, placeholders.Value] | None = None) -> notation.SystemSpec | None:
-    """Returns the lock service of the system file `path` if it runs from a Compose file, and otherwise None."""
-    store = store_file(schema.document_of(path), path, settings) if registry.is_lease(str(path)) else None
-    return store if store and registry.is_compose(store.name) else None
-
-
 def with_store(path: Path, store: notation.SystemSpec) -> Document:
     """Returns the TOML data of the lease file `path`, with `store` as its lock service and with absolute paths."""
     document = schema.document_of(path)
     file = parse(document, path)
     schema.make_paths_absolute(document, file.files, file.programs)
     return document | {"store": str(store)}
-
-
-def copy(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None = None) -> None:
-    """Copies any system file to `target`, with the files that it names and its lock service's file. Raises OSError."""
-    _copy_with_compose_file(source, target, settings)
-    if store := store_file(schema.document_of(source), source, settings):
-        copied = _store_copy(target, store.name)
-        copied.parent.mkdir(parents=True, exist_ok=True)
-        version = {"version": store.version} if store.version else {}
-        _copy_with_compose_file(Path(store.name), copied, notation.settings_table(store.settings) | version)
-
-
-def _copy_with_compose_file(source: Path, target: Path, settings: Mapping[str, placeholders.Value] | None) -> None:
-    """Copies a system file or a Compose file to `target`, together with any Compose file that it names.
-
-    Secrets are removed from the copy of a Compose file. Raises OSError and UsageError.
-    """
-    if not notation.is_compose_file(source):
-        schema.copy(source, target, settings)
-    if compose := schema.compose_file_of(source, settings):
-        if not notation.is_compose_file(source):
-            target = saved_copies.copy_path(target, sources.compose_name(schema.document_of(target), settings))
-            target.parent.mkdir(exist_ok=True)
-        compose_file.read(compose).copy.write(target)
 
 
 # ---- for the command line --------------------------------------------------------------------------------------------
@@ -331,19 +298,3 @@ def setting_in(value: object) -> str:
     """Returns the name of the setting if a value is only its placeholder, such as "{lease_s}", and "" otherwise."""
     match = re.fullmatch(r"\{([a-z][a-z0-9_]*)\}s?", value) if isinstance(value, str) else None
     return match[1] if match else ""
-
-
-def default_hosts(system: str, changes: Iterable[str] = ()) -> str:
-    """Returns the default `--hosts` value of a Compose or lease system, such as "lab:4", and "" for other systems.
-
-    `changes` are settings, each as KEY=VALUE. Raises UsageError for an invalid file.
-    """
-    if registry.is_compose(path := notation.file_in(system)):
-        return f"lab:{registry.create(os.path.abspath(path), None, Ensemble({})).profile().fixed_hosts}"
-    if not registry.is_lease(path):
-        return ""
-    document = toml.read(Path(path), noun="system file")
-    defaults = parse(document, Path(path)).settings
-    given = notation.settings_table([*notation.parse(system).settings, *changes])
-    fitting: dict[str, Any] = {key: value for key, value in given.items() if type(value) is type(defaults.get(key))}
-    return f"lab:{parse(document, Path(path), fitting).store_count + CANDIDATES}"

@@ -173,6 +173,8 @@ class LeaseSystem:
             election=THROUGH_LEASE,
             plugins=("leases",),
             parts=Parts(LeaseProfile(terms, candidates, self._traits(terms, store))),
+            renewal_s=terms.duration_s / 4,
+            why_fixed_members="lease tests do not support membership changes",
             host_roles=dict.fromkeys(candidates, "candidate"),
             usual_hosts=self._store_count + CANDIDATES,
             candidates=candidates,

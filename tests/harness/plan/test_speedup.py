@@ -10,7 +10,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks, speedup
 from onethrone.harness.plan.file import save
-from onethrone.harness.plan.options import DeadlinesPlan, Options
+from onethrone.harness.plan.options import DeadlinesPlan, Options, OptionValues
 from onethrone.harness.plan.schema import ensemble_of, settings_of, system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling import run_schedule
@@ -101,7 +101,7 @@ def test_a_wrong_timeout_in_a_file_is_named(tmp_path: Path, entry: str) -> None:
 
 def test_a_lease_is_shortened_only_for_a_candidate_that_reads_it(tmp_path: Path) -> None:
     script = tmp_path / "app.py"
-    options: Options = {"store": "etcd", "candidate": f"python3 {script}", "lease_time_s": 10, "speedup": 5}
+    options: OptionValues = {"store": "etcd", "candidate": f"python3 {script}", "lease_time_s": 10, "speedup": 5}
     script.write_text("LEASE_S = 10")
     with ExitStack() as resources:
         with pytest.raises(UsageError, match="does not come from a timeout"):

@@ -6,9 +6,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from onethrone.checker.model.extensions import parse_run
+from onethrone.harness.plan import option_steps
+from onethrone.harness.plan.option_steps import PlanRequest
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
-from onethrone.harness.runs.options import boot_compose_once
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
+from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.applications.plan.schema import ApplicationPlan
 
 COMPOSE = """
@@ -29,7 +31,9 @@ def test_a_proxy_is_neither_a_part_of_the_application_nor_in_front_of_it(tmp_pat
     application = ApplicationPlan(read="http://api:8080/")
     with ExitStack() as resources:
         plan = Plan(
-            system=boot_compose_once(str(tmp_path / "compose.yaml"), {}, resources, dry_run=True),
+            system=option_steps.prepared_system(
+                str(tmp_path / "compose.yaml"), PlanRequest({}, resources, Progress(), dry_run=True)
+            ),
             hosts=HostsPlan(make="lab:3"),
         ).replace(applications=(application,))
         run = parse_run(run_op_value(plan, system_of(plan), ensemble_of(plan)))

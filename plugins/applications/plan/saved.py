@@ -1,0 +1,77 @@
+"""The applications' files as the core sees them: in a plan's document, under its seal, and in a rerun."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+from onethrone.checker.text.plural import join_with_and
+from onethrone.extension import Parts
+from onethrone.harness import Message, Option, Text
+from onethrone.harness.plan.key_files import KeyFiles
+from onethrone.harness.plan.left_out import MARKER
+from onethrone.harness.util.formats.toml import Document, Problem
+from onethrone.plugins.applications.plan.files import Applications, all_loaded, changed_files, is_copy, with_copies
+from onethrone.plugins.applications.plan.schema import COPIES, ApplicationsPart
+from onethrone.plugins.system_files.schema import refuse_application_file
+
+TEST_APPLICATIONS = "application-*.toml"
+"""The application files next to a generated test that runs saved copies."""
+
+
+class ApplicationFiles(KeyFiles):
+    """The files under `[[applications]]`."""
+
+    def refuse_as_plan(self, document: Document, path: Path) -> None:
+        refuse_application_file(document, path, "plan")
+
+    def resolve_paths(self, table: Document, folder: Path) -> None:
+        for application in tables_in(table):
+            make_files_absolute(application, folder)
+
+    def copy_folders(self, table: Document) -> list[Path]:
+        folders = [Path(path).parent for application in tables_in(table) for path in files_in(application).values()]
+        return [folder for folder in folders if folder.name == COPIES]
+
+    def named_files(self, key: str, value: str, folder: Path) -> dict[Path, str]:
+        return {folder / value: ""} if key.startswith("applications.files.") else {}
+
+    def loaded(self, parts: Parts, folder: Path, problems: list[Problem]) -> Parts:
+        return parts.including(ApplicationsPart(all_loaded(_applications(parts), folder, problems) or ()))
+
+    def with_copies(self, parts: Parts, folder: Path) -> Parts:
+        return parts.including(ApplicationsPart(with_copies(_applications(parts), folder) or ()))
+
+    def rerun_notices(self, parts: Parts) -> tuple[list[Text], list[str]]:
+        paths = [path for application in _applications(parts) for path in application.files.values()]
+        if not any(map(is_copy, paths)):
+            return [], []
+        notices: list[Text] = ["using the saved copy of the application's files"]
+        if changed := list(changed_files(_applications(parts))):
+            warning = f"warning: the saved copy does not include your changes to {join_with_and(changed)}; "
+            notices.append(Message(warning, "to test them, repeat the run with ", Option("application")))
+        return notices, [path for path in paths if not is_copy(path)]
+
+
+def _applications(parts: Parts) -> Applications:
+    return (parts.get(ApplicationsPart) or ApplicationsPart()).applications
+
+
+def tables_in(plan: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the `[[applications]]` tables of a plan or a campaign's target, skipping whatever is not a table."""
+    tables = plan.get("applications")
+    return [table for table in tables if isinstance(table, dict)] if isinstance(tables, list) else []
+
+
+def files_in(application: dict[str, Any]) -> dict[str, str]:
+    """Returns an application's `files` (name -> path), without the placeholders for files that a pack omitted."""
+    table = application.get("files")
+    entries = table.items() if isinstance(table, dict) else ()
+    return {name: path for name, path in entries if isinstance(path, str) and not MARKER.search(path)}
+
+
+def make_files_absolute(application: dict[str, Any], folder: Path) -> None:
+    """Resolves the paths in an application's `files` table against `folder`, in place."""
+    for name, path in files_in(application).items():
+        application["files"][name] = os.path.normpath(folder.resolve() / path)
