@@ -31,7 +31,6 @@ from onethrone.nemesis.fault_types.dns import ANSWERS, STALE, Dns
 from onethrone.nemesis.fault_types.interface import FaultSpec, Params
 from onethrone.nemesis.fault_types.new_address import LATE_S, SWAP, NewAddress
 from onethrone.nemesis.faults import FAULT_TYPES
-from onethrone.nemesis.targets import STORE, STORE_LEADER, WAITING, WORKING
 
 DNS, MOVE = Dns.name, NewAddress.name
 DNS_FAULT_TYPES = (DNS, MOVE)
@@ -66,13 +65,6 @@ SERVERS = (
     Pairing(MOVE, "follower"),
     Pairing(MOVE, "follower", {"address": SWAP}, RESTART, "leader"),
 )
-LEASES = (
-    Pairing(DNS, WORKING, {"names": STORE}, PARTITION),
-    Pairing(DNS, WAITING, {"names": STORE}, RESTART),
-    Pairing(DNS, "candidates", {"names": STORE}, RESTART, STORE_LEADER),
-    Pairing(MOVE, STORE_LEADER),
-    Pairing(MOVE, WORKING),
-)
 
 
 def affordable(costs_s: Mapping[str, float], duration_s: float) -> list[str]:
@@ -85,7 +77,7 @@ class DnsRounds:
 
     Args:
         rng: The source of all random choices.
-        pairings: `SERVERS` or `LEASES`.
+        pairings: The pairings to pick from, such as `SERVERS`.
         allows: A function that says whether a fault type may be used on a target.
         unit_s: How long the cluster takes to detect a failure.
         back_s: About how long a server takes to rejoin.

@@ -1,35 +1,50 @@
-"""The extension points `fault_types` and `scenarios`, and the table in which their names are looked up."""
+"""Finds the plug-ins' fault types, scenarios and target words by name, without loading the other plug-ins."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from onethrone.declarations.scenarios import ScenarioNames
 from onethrone.extension import ExtensionPoint, Named, PluginError
 
-if TYPE_CHECKING:
-    from onethrone.nemesis.fault_types.interface import FaultType
-
 T = TypeVar("T")
 
-PLUGIN_FAULT_TYPES: ExtensionPoint[Named[FaultType]] = ExtensionPoint("fault_types")
-SCENARIO_SETS: ExtensionPoint[ScenarioNames[object]] = ExtensionPoint("scenarios")
+_FAULT_TYPES: ExtensionPoint[Named[object]] = ExtensionPoint("fault_types")
+_SCENARIOS: ExtensionPoint[ScenarioNames[object]] = ExtensionPoint("scenarios")
 
 
 def fault_type_owners() -> list[tuple[str, str]]:
     """Returns (name, plug-in) for each fault type of an installed plug-in."""
-    return [(named.name, plugin) for plugin, named in PLUGIN_FAULT_TYPES.installed()]
+    return [(named.name, plugin) for plugin, named in _FAULT_TYPES.installed()]
 
 
 def scenario_owners() -> list[tuple[str, str]]:
     """Returns (name, plug-in) for each scenario of an installed plug-in."""
-    return [(name, plugin) for plugin, names in SCENARIO_SETS.installed() for name in names.scenarios]
+    return [(name, plugin) for plugin, names in _SCENARIOS.installed() for name in names.scenarios]
 
 
 def target_owners() -> list[tuple[str, str]]:
     """Returns (word, plug-in) for each target word of an installed plug-in."""
-    return [(word, plugin) for plugin, names in SCENARIO_SETS.installed() for word in names.targets]
+    return [(name.word, plugin) for plugin, names in _SCENARIOS.installed() for name in names.targets]
+
+
+def group_words() -> dict[str, str]:
+    """Maps each of the plug-ins' target words that selects several hosts to the word for one of them."""
+    return {name.word: name.one for _, names in _SCENARIOS.installed() for name in names.targets if name.one}
+
+
+def inserted(entries: Mapping[str, T], added: Mapping[str, T], after: str) -> dict[str, T]:
+    """Returns `entries` with `added` after the entry `after`, or at the end. Raises PluginError if a name is taken.
+
+    >>> list(inserted({"a": 1, "c": 3}, {"b": 2}, after="a"))
+    ['a', 'b', 'c']
+    """
+    if taken := entries.keys() & added.keys():
+        raise PluginError(f"a plug-in provides {min(taken)!r}, but that name is taken. Rename it.")
+    items = list(entries.items())
+    index = list(entries).index(after) + 1 if after in entries else len(items)
+    return dict([*items[:index], *added.items(), *items[index:]])
 
 
 def plugins_naming(fault_types: Collection[str] = (), scenarios: Collection[str] = ()) -> set[str]:

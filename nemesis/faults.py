@@ -39,17 +39,20 @@ Example: at 12.5 s, the current leader is isolated for 3 s:
 from __future__ import annotations
 
 import difflib
+import functools
 import importlib
 import pkgutil
 import random
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from types import ModuleType
 from typing import Any
 
 import msgspec
 
+from onethrone.extension import ExtensionPoint, Named, PluginError
 from onethrone.nemesis import fault_types, grudges, targets
+from onethrone.nemesis.extensions import NameTable, fault_type_owners
 from onethrone.nemesis.fault_types import backends
 from onethrone.nemesis.fault_types.backends import Backend
 from onethrone.nemesis.fault_types.interface import (
@@ -71,35 +74,65 @@ _ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # ids become part of names in the kerne
 WHEN_RANGES = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60)}
 """The valid range of each number in `When`. The checker only reorders ops that are up to two minutes late."""
 
-FAULT_TYPES: dict[str, FaultType] = {}
-"""Every fault type by name, the simplest first."""
-BACKENDS: dict[str, Backend] = {}
-"""The backends of all fault types, by name."""
+PLUGIN_FAULT_TYPES: ExtensionPoint[Named[FaultType]] = ExtensionPoint("fault_types")
 
 
-class DeclarationError(TypeError):
+class DeclarationError(PluginError):
     """A fault type's class is incomplete or wrong. The message names the class and every problem."""
 
 
-def register(fault_type: FaultType) -> None:
-    """Adds a fault type and its backends to the registries. Raises DeclarationError if its class is invalid."""
-    problems = list(fault_type.declaration_problems())
-    if not problems:  # the remaining checks need a complete declaration
-        problems = list(dict.fromkeys(_registration_problems(fault_type)))
-    if problems:
-        raise DeclarationError(f"{type(fault_type).__module__}.{type(fault_type).__name__}: {'; '.join(problems)}")
-    FAULT_TYPES[fault_type.name] = fault_type
-    BACKENDS.update((backend.name, backend) for backend in fault_type.backends)
+def fault_types_of(plugins: Collection[str]) -> Mapping[str, FaultType]:
+    """Returns the fault types of the core and of these plug-ins by name, the simplest first. Raises PluginError."""
+    return _with_declared(tuple(PLUGIN_FAULT_TYPES.of(plugins)))
 
 
-def _registration_problems(fault_type: FaultType) -> Iterator[str]:
-    """Yields the fault type's clashes with registered types, and the errors in faults from its templates."""
-    if fault_type.name in FAULT_TYPES:
+def backends_of(plugins: Collection[str]) -> dict[str, Backend]:
+    """Returns the backends of the fault types of the core and of these plug-ins, by name."""
+    return _backends(fault_types_of(plugins))
+
+
+def installed_backends() -> dict[str, Backend]:
+    """Returns the backends of all fault types by name. It loads those of every plug-in, so runs use `backends_of`."""
+    return _backends(FAULT_TYPES)
+
+
+def _backends(types: Mapping[str, FaultType]) -> dict[str, Backend]:
+    return {backend.name: backend for fault_type in types.values() for backend in fault_type.backends}
+
+
+@functools.cache
+def _with_declared(declared: tuple[Named[FaultType], ...]) -> Mapping[str, FaultType]:
+    loaded = [named.load() for named in declared]
+    types = _extended(CORE_FAULT_TYPES, loaded)
+    for named, fault_type in zip(declared, loaded, strict=True):
+        if named.name != fault_type.name:
+            raise DeclarationError(
+                f"a plug-in declares {named.name!r}, but its fault type is named {fault_type.name!r}"
+            )
+    return types
+
+
+def _extended(known: Mapping[str, FaultType], added: Iterable[FaultType]) -> dict[str, FaultType]:
+    """Returns both groups of fault types in one sorted table. Raises DeclarationError if an added class is invalid."""
+    types = dict(known)
+    for fault_type in added:
+        problems = list(fault_type.declaration_problems())
+        if not problems:  # the remaining checks need a complete declaration
+            problems = list(dict.fromkeys(_registration_problems(fault_type, types)))
+        if problems:
+            raise DeclarationError(f"{type(fault_type).__module__}.{type(fault_type).__name__}: {'; '.join(problems)}")
+        types[fault_type.name] = fault_type
+    return {fault_type.name: fault_type for fault_type in sorted(types.values(), key=_position)}
+
+
+def _registration_problems(fault_type: FaultType, known: Mapping[str, FaultType]) -> Iterator[str]:
+    """Yields the fault type's clashes with the `known` types, and the errors in faults from its templates."""
+    if fault_type.name in known:
         yield f"a fault type named {fault_type.name!r} is already registered"
     for backend in fault_type.backends:
-        if BACKENDS.get(backend.name, backend) != backend:
+        if _backends(known).get(backend.name, backend) != backend:
             yield f"a different backend is already named {backend.name!r}"
-        if not (backend.test or backend in vars(backends).values()):
+        if not (backend.test or fault_type.needs_controller or backend in vars(backends).values()):
             yield f"its backend {backend.name!r} has no `test`"
     rng = random.Random(0)
     for template in fault_type.templates:
@@ -123,14 +156,17 @@ _SORTED_AS = {"isolate_clients": "cut_clients", "partition_port": "cut_port"}
 """Modules that sort under their former names. The order of the registry decides which schedule a seed generates."""
 
 
-def _register_all() -> None:
-    """Imports every module of `nemesis.fault_types`, and registers their fault types, the simplest first."""
+def _position(fault_type: FaultType) -> tuple[int, str]:
+    """Sorts by simplicity and then by module, so that adding a fault type never reorders the others."""
+    module = type(fault_type).__module__.rpartition(".")[2]
+    return fault_type.simplicity, _SORTED_AS.get(module, module)
+
+
+def _built_in() -> list[FaultType]:
+    # All modules are imported first, because `fault_types_in` recognizes a base class by its subclasses.
     names = [info.name for info in pkgutil.iter_modules(fault_types.__path__)]
-    names.sort(key=lambda name: _SORTED_AS.get(name, name))
     modules = [importlib.import_module(f"{fault_types.__name__}.{name}") for name in names]
-    declared = [fault_type for module in modules for fault_type in fault_types_in(module)]
-    for fault_type in sorted(declared, key=lambda fault_type: fault_type.simplicity):
-        register(fault_type)
+    return [fault_type for module in modules for fault_type in fault_types_in(module)]
 
 
 def check_actions() -> None:
@@ -197,9 +233,9 @@ def fault_type_hint(word: str) -> str:
     return " (see `onethrone list faults` for all fault types, and docs/limits.md for what is not supported)"
 
 
-def default_fault_types(where: DefaultUse = DefaultUse.SERVERS) -> list[str]:
+def default_fault_types(where: DefaultUse = DefaultUse.SERVERS, plugins: Collection[str] = ()) -> list[str]:
     """Returns the names of the fault types that are generated by default in any of the given situations."""
-    return [name for name, fault_type in FAULT_TYPES.items() if fault_type.default_use & where]
+    return [name for name, fault_type in fault_types_of(plugins).items() if fault_type.default_use & where]
 
 
 def conflicts(names: Collection[str]) -> list[str]:
@@ -385,10 +421,10 @@ def _check_shape(fault: FaultSpec, fault_type: FaultType) -> None:
 
 def _check_when(when: When) -> None:
     """Raises FaultError if a trigger is invalid. Event names depend on the system, so they are not checked here."""
-    watchable = [target for target in targets.TARGETS if target != targets.REPORTER]
     if not when.event:
         raise FaultError("when.event", "must name an event that the system under test reports")
     if when.server == targets.REPORTER or targets.syntax_problem(when.server):
+        watchable = [target for target in targets.TARGETS if target != targets.REPORTER]
         raise FaultError(
             "when.server", f"{when.server!r} is not a valid target here; valid targets: {', '.join(watchable)}"
         )
@@ -439,7 +475,7 @@ def resolve(fault: FaultSpec, view: ClusterView, seed: int) -> ResolvedFault:
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not FAULT_TYPES[fault.type].shaped:
-        stores = [server for server in view.servers if server not in view.candidates]
+        stores = [server for server in view.servers if server not in view.contenders]
         if FAULT_TYPES[fault.type].changes_members:
             return _resolve_change(fault, targets.Targets(hosts, reason), view, rng)
         if name := FAULT_TYPES[fault.type].target_param:
@@ -449,13 +485,14 @@ def resolve(fault: FaultSpec, view: ClusterView, seed: int) -> ResolvedFault:
             return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
         hosts, grudge = FAULT_TYPES[fault.type].aim(fault.params, hosts, view, rng)
         return ResolvedFault(fault, hosts, hosts, reason, grudge)
-    is_about_members = fault.targets not in (*targets.NO_MEMBERS, *targets.APPLICATION_TARGETS)
-    if fault.targets and not hosts and not (fault.targets in targets.TARGETS and is_about_members):
+    word = targets.TARGETS.get(fault.targets)
+    is_about_members = word and not word.service_hosts and fault.targets not in targets.NO_MEMBERS
+    if fault.targets and not hosts and not is_about_members:
         return ResolvedFault(fault, hosts, hosts, reason)
     names_both_ends = fault.shape in ("link", "one-way") and "," in fault.targets and len(hosts) > 1
-    if not (view.coordinators or view.candidates or set(hosts).intersection(view.services)):
-        # Other services stay connected to everybody. With a lease, a proxy would then bridge the partition.
-        clients = [host for host in view.services if host in (*view.applications, *view.proxies)]
+    if not (view.coordinators or view.contenders or set(hosts).intersection(view.services)):
+        # Other services stay connected to everybody. With contenders, a proxy would then bridge the partition.
+        clients = [host for host in view.services if host in (*view.clients, *view.proxies)]
         view = msgspec.structs.replace(view, services=tuple(clients))
     if fault.shape == "halves" and view.hosts != view.servers:
         links = grudges.links("split", view.hosts, _one_half(view, rng), rng)
@@ -492,11 +529,11 @@ def _one_half(view: ClusterView, rng: random.Random) -> tuple[str, ...]:
 def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tuple[str, ...]:
     """Returns the hosts among which a shape builds its links, given the `chosen` targets.
 
-    With a lease, the links that matter are those to the lock service. An isolated server is also isolated from spare
+    With contenders, the links that matter are those to the lock service. An isolated server is also isolated from spare
     hosts and removed servers, because otherwise a joining server would bridge the partition. In a system with
     coordinators, it is isolated from them and from every other service as well.
     """
-    stores = view.voting_coordinators or tuple(server for server in view.servers if server not in view.candidates)
+    stores = view.voting_coordinators or tuple(server for server in view.servers if server not in view.contenders)
     members = tuple(server for server in view.hosts if server in view.servers or server in chosen)
     if shape == grudges.FROM_PEERS:
         return members
@@ -506,7 +543,7 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
     single_link = (
         shape in ("link", "one-way") and bool(stores) and len(with_stores) > 1 and not view.voting_coordinators
     )
-    if shape == grudges.FROM_STORE and view.candidates:  # the lock service includes its proxies and coordinators
+    if shape == grudges.FROM_STORE and view.contenders:  # the lock service includes its proxies and coordinators
         return tuple(dict.fromkeys([*with_stores, *view.services]))
     if single_link or shape == grudges.FROM_STORE:
         return with_stores
@@ -514,4 +551,9 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
     return tuple(server for server in view.hosts if isolates or server in members or server in view.coordinators)
 
 
-_register_all()
+CORE_FAULT_TYPES: Mapping[str, FaultType] = _extended({}, _built_in())
+"""The fault types in `nemesis.fault_types` by name, the simplest first."""
+FAULT_TYPES: Mapping[str, FaultType] = NameTable(CORE_FAULT_TYPES, fault_type_owners, fault_types_of)
+"""Every fault type of the core and of the installed plug-ins. A run iterates over `fault_types_of` instead."""
+BACKENDS = _backends(CORE_FAULT_TYPES)
+"""The backends of the core's fault types, by name."""

@@ -18,13 +18,7 @@ The rules:
     so that every run tests `stepping-down`.
 5.  With a primary and replicas, rounds are long, so few fit. The fault phase begins with `PRIMARY_BASIC`, and only the
     primary is out during majority recovery.
-6.  With an application, the fault phase begins with `CLIENT_BASIC`. A default run then ends after a few more scenarios.
-    Its time limit is generous, so that a slow machine does not drop the last of them.
-7.  In a lease test, the first pass has the basic scenarios of `plugins.leases.nemesis.lease_scenarios`. The default
-    time limit fits them. Rounds never overlap. The lease holder is isolated during majority recovery, so even the
-    shortest run has that fault.
-8.  On Kubernetes, the fault phase begins with `pod_scenarios.opening`, and a default run ends after that. Those
-    scenarios isolate a primary but never kill it, so it is killed during majority recovery.
+6.  A plug-in may put its own scenarios first (`RunEnvironment`), or replace the `RoundRules`.
 
 Example: `generate(7, Context(5, ("kill", "partition")), 60.0)` is a minute for five servers.
 """
@@ -46,19 +40,16 @@ from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultT
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.member_rounds import REMOVE
 from onethrone.nemesis.membership_validation import VOTERS_MIN
-from onethrone.nemesis.scenarios import SCENARIOS, Scenario
+from onethrone.nemesis.scenario import Scenario
+from onethrone.nemesis.scenarios import SCENARIOS, scenarios_of
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, Primary, ScenarioScript
-from onethrone.plugins.kubernetes.nemesis import pod_scenarios
-from onethrone.plugins.leases.nemesis import lease_scenarios
-from onethrone.plugins.leases.nemesis.lease_roles import STORES_WITH_MINORITY, LeaseRoles
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0
 PERMANENT_APART_S = 0.1
 ISOLATE = FaultTemplate("partition", "", "isolate")
 """The template that isolates the leader during majority recovery."""
-KILL = FaultTemplate("kill", "")
 BASIC = (scenarios.failover, scenarios.uncommitted_tail, scenarios.stale_voter, scenarios.power_cut_in_sync)
 """The scenarios that find the most common bugs."""
 PRIMARY_BASIC = (
@@ -74,48 +65,10 @@ PRIMARY_BASIC = (
 
 They also put each failover setting that is on into the situation that it exists for.
 """
-CLIENT_BASIC = (
-    scenarios.lost_reply,
-    scenarios.restarted_proxy,
-    scenarios.killed_primary,
-    scenarios.long_outage,
-    scenarios.switchover,
-    scenarios.demoted_primary,
-    scenarios.dead_first_seed,
-    scenarios.silent_primary,
-    scenarios.changed_address,
-)
-"""The scenarios that break clients. A client that is stuck tests nothing more, so they are ordered by that risk.
-
-Those without a failover come first. The first failover is the kill, because only a primary that refuses connections
-proves that a client never looks for another. After a silent primary, TCP may take minutes to retransmit. An old address
-never works again.
-"""
-AFTER_CLIENT_BASIC = (
-    scenarios.primary_loses_coordinators,
-    scenarios.primary_loses_replicas,
-    scenarios.only_ineligible_left,
-    scenarios.uncommitted_tail,
-)
-"""The cluster's own scenarios in a default run with an application. They test its settings, and its durability."""
-APPLICATION_TIMEOUTS, APPLICATION_EXTRA_S = 20, 480
-"""The default time limit with an application, in timeouts plus seconds. It leaves room for a busy machine."""
-POD_TIMEOUTS, POD_EXTRA_S = 10, 150
-"""About how long the opening scenarios and the recovery phases take on Kubernetes: in timeouts, plus seconds."""
-POD_SLACK = 4
-"""How many times longer a default run may take, so that slow pods or a patient probe do not cost it a scenario."""
 PRIMARY_TIMEOUTS, PRIMARY_EXTRA_S = 12, 90
 """About how long those scenarios and the recovery phases take: in timeouts, plus seconds for restarts."""
 SETTING_TIMEOUTS, SETTING_EXTRA_S = 2, 20
 """About how much longer they take for each scenario that only runs with a certain setting."""
-LEASES_MIN, LEASES_DEFAULT, LEASE_EXTRA_S = 8, 36, 50.0
-"""The shortest and the default time limit of a lease test, in leases; and the default's extra seconds for restarts."""
-STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
-"""The extra default time for faults of the lock service's leader: in leases, plus seconds for its elections."""
-STORE_FAILOVERS, STORE_REJOIN_S = 3, 20.0
-"""The number of failovers of a replicated database in a pass, and the seconds for its old primary to rejoin."""
-MAJORITY_LEASES, FULL_RECOVERY_LEASES = 2.0, 1.5
-"""The minimum lengths of a lease test's two recovery phases, in leases."""
 OPENING = 3 * len(BASIC) // 2
 """The number of rounds until every `BASIC` scenario has run. These rounds never overlap."""
 OVERLAP = 0.15
@@ -124,6 +77,8 @@ ROUNDS_PER_TURN = 3
 """How many pairs of faults, and then how many scenarios, run in a row. Only neighboring scenarios can overlap."""
 SWARM = 4
 """The number of fault types used for random faults when the user has chosen scenarios."""
+MISSES_MAX = 116
+"""How many impossible scenarios in a row end the fault phase. That is well over one pass."""
 LONG_SHARE = 1 / 3
 """The largest fraction of a run that a long scenario may take, unless the user chose it."""
 
@@ -135,7 +90,7 @@ class FaultRound(NamedTuple):
     gap_s: float
 
 
-class _Pauses(NamedTuple):
+class SchedulePauses(NamedTuple):
     """The minimum lengths of the parts of a schedule in which no fault starts, in seconds."""
 
     warm_up_s: float
@@ -143,14 +98,78 @@ class _Pauses(NamedTuple):
     majority_recovery_s: float
     full_recovery_s: float
 
-    @classmethod
-    def of(cls, context: Context) -> _Pauses:
-        """Returns the lengths of a schedule's warm-up, pauses and recovery phases for this failure timeout or lease."""
+
+class RoundRules:
+    """Decides the order and the timing of rounds. Another kind of election overrides it (`Context.overrides`)."""
+
+    may_overlap = True
+    """Whether a scenario may begin before the previous one has ended."""
+    scales_with_timeout = False
+    """Whether a saved schedule is stretched when it is repeated with another timeout (`Schedule.time_unit_s`)."""
+
+    def pauses(self, context: Context) -> SchedulePauses:
+        """Returns the lengths of a schedule's warm-up, gaps and recovery phases."""
         detect_s = context.detect_s
-        if context.lease is None:
-            return cls(WARM_UP_S, GAP * detect_s, round(GAP * detect_s, 3), round(DETECTED * detect_s, 3))
-        quiet_s = round(max(lease_scenarios.QUIET_MIN_S, lease_scenarios.QUIET * detect_s), 3)
-        return cls(quiet_s, quiet_s, MAJORITY_LEASES * detect_s, FULL_RECOVERY_LEASES * detect_s)
+        return SchedulePauses(WARM_UP_S, GAP * detect_s, round(GAP * detect_s, 3), round(DETECTED * detect_s, 3))
+
+    def check(self, context: Context, duration_s: float) -> None:
+        """Raises ScheduleError if the cluster has too few servers, or TooShort if `duration_s` is too short."""
+        if context.servers < VOTERS_MIN and not context.primary:
+            raise ScheduleError(
+                f"a cluster of {context.servers} loses its quorum when any server fails; "
+                f"random faults need at least {VOTERS_MIN} servers"
+            )
+        # A recovery phase ends at convergence, so it rarely outlasts a round, however long the deadlines are.
+        round_s = DETECTED * context.detect_s + 1.4 + context.settle_s
+        least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + round_s + 2 * min(round_s, context.recovery_s)))
+        if duration_s < least_s:
+            raise TooShort(
+                f"{duration_s:g} s is too short to inject faults and let the cluster recover; use at least {least_s:g} s"
+            )
+
+    def passes(self, context: Context, rng: random.Random, possible: Sequence[Scenario]) -> Iterator[list[Scenario]]:
+        """Endlessly yields passes: basic scenarios first, and random faults every third round.
+
+        A long scenario comes early in its pass, as the fault phase ends at the first round that does not fit.
+        """
+        basic = [each for each in BASIC if each in possible]
+        long = templates.endless_shuffle(rng, [each for each in possible if each.lasts_long])
+        rest = [each for each in possible if not (each in basic or each.lasts_long or each is scenarios.random_faults)]
+        opening = _named(_basic(context), possible) + [each for each in PRIMARY_BASIC if each in possible]
+        while True:
+            fresh = [each for each in rest if each not in opening]
+            in_pass = [*basic, *itertools.islice(long, 1), *rng.sample(fresh, len(fresh))]
+            rounds, opening = opening, []
+            for index in range(0, len(in_pass) or 1, 2):
+                rounds += [scenarios.random_faults, *in_pass[index : index + 2]]
+            yield rounds
+
+    def permanent_faults(
+        self, script: ScenarioScript, tolerated: int | None, isolate_leader: bool | None
+    ) -> list[FaultSpec]:
+        """Generates the permanent faults that take out the leader and some followers during majority recovery.
+
+        Only the leader is hit if members may have been removed, or if the system has a primary with replicas.
+        """
+        fault_types = script.context.fault_types
+        tolerated = min(script.minority if tolerated is None else tolerated, 1 if REMOVE in fault_types else 4)
+        if script.context.primary:
+            tolerated = 1
+        if not tolerated:
+            return []
+        pool = templates.pool(script.rng, templates.permanent(fault_types), fault_types)
+        chosen = list(itertools.islice(pool, script.rng.randint(max(1, tolerated - 1), tolerated)))
+        if isolate_leader is None:
+            isolate_leader = ISOLATE.type in fault_types
+        if isolate_leader:
+            chosen[:1] = [ISOLATE]
+        for environment in script.context.environments:
+            chosen = environment.permanent_faults(script.context, chosen)
+        faults = (templates.generate_fault(script.rng, template, script.context.detect_s) for template in chosen)
+        return [
+            replace(fault, at_s=PERMANENT_APART_S * index, targets="follower" if index else "leader")
+            for index, fault in enumerate(faults)
+        ]
 
 
 def generate(
@@ -174,32 +193,25 @@ def generate(
         chosen_fault_types: The fault types that the user asked for by name.
         tolerated_failures: How many arbitrary voters can fail without losing the quorum. Default: a minority.
         isolate_leader: Whether to isolate the leader during majority recovery. Default: if partitions are available.
-        only_opening: Whether to run only the opening scenarios for pods or for an application, even if time is left.
+        only_opening: Whether to run only the opening scenarios of the context's environments, even if time is left.
 
     Raises:
         ScheduleError: There are too few servers, the time is too short, or no chosen scenario is possible.
     """
-    if context.lease:
-        _check_lock_test(context.lease, context.detect_s, duration_s)
-    else:
-        _check_size(context, duration_s)
+    rules = context.rules(RoundRules)
+    rules.check(context, duration_s)
     rng = random.Random(f"storm {seed} {context.servers}")  # changing this string would change every schedule
     fault_types = [fault_type for fault_type in context.independent_fault_types if FAULT_TYPES[fault_type].others]
     script = ScenarioScript(
         rng, context, rng.sample(fault_types, min(SWARM, len(fault_types))) if chosen and not chosen_fault_types else ()
     )
     _check_changes(script)
-    last = _permanent(script, tolerated_failures, isolate_leader)
-    warm_up_s, gap_s, majority_s, full_s = _Pauses.of(context)
+    last = rules.permanent_faults(script, tolerated_failures, isolate_leader)
+    warm_up_s, gap_s, majority_s, full_s = rules.pauses(context)
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
 
     possible = _possible(context, chosen)
-    order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible, context)
-    if context.pods and not chosen:
-        opening = pod_scenarios.opening(context, possible)
-        order = iter(opening) if only_opening and opening else itertools.chain(opening, order)
-    elif only_opening and (opening := [each for each in CLIENT_BASIC + AFTER_CLIENT_BASIC if each in possible]):
-        order = iter(opening)
+    order = _chosen_order(rng, possible) if chosen else _usual_order(rng, possible, context, only_opening)
     if stressed := [each for each in possible if set(each.introduces).intersection(chosen_fault_types)]:
         order = _interleaved(order, templates.endless_shuffle(rng, stressed))
     rounds = _rounds(script, order, gap_s, math.inf if chosen else LONG_SHARE * duration_s)
@@ -215,7 +227,7 @@ def generate(
         faults=numbered(faults + starting_at(fault_phase_end_s, last)),
         until=CONVERGED,
         limit_s=duration_s,
-        lease_time_s=context.detect_s if context.lease else 0.0,
+        time_unit_s=context.detect_s if rules.scales_with_timeout else 0.0,
     )
 
 
@@ -226,33 +238,6 @@ def default_primary_limit_s(detect_s: float, primary: Primary) -> float:
     return 30.0 * math.ceil((PRIMARY_TIMEOUTS * detect_s + PRIMARY_EXTRA_S + settings_s) / 30)
 
 
-def default_application_limit_s(detect_s: float) -> float:
-    """Returns the default time limit of a run with an application, in seconds, rounded up to a minute.
-
-    It grows with `detect_s`, the time that the cluster needs to detect a failure.
-    """
-    return 60.0 * math.ceil((APPLICATION_TIMEOUTS * detect_s + APPLICATION_EXTRA_S) / 60)
-
-
-def default_pod_limit_s(detect_s: float) -> float:
-    """Returns a time limit that fits the opening scenarios on Kubernetes, in seconds, rounded up to a minute."""
-    return 60.0 * math.ceil((POD_TIMEOUTS * detect_s + POD_EXTRA_S) / 60)
-
-
-def default_lease_limit_s(lease_s: float, stores: int = 1, store_detect_s: float = 0.0) -> float:
-    """Returns a time limit that fits a lease test's basic scenarios, in seconds.
-
-    It grows with the lease, if the lock service has several servers (`stores`), and with the time that a replicated
-    lock service needs to detect a failed primary (`store_detect_s`).
-    """
-    leases, extra_s = LEASES_DEFAULT, LEASE_EXTRA_S
-    if stores > 1:
-        leases, extra_s = leases + STORE_LEADER_LEASES, extra_s + STORE_LEADER_EXTRA_S
-    if store_detect_s:
-        extra_s += STORE_FAILOVERS * (store_detect_s + STORE_REJOIN_S)
-    return float(math.ceil(leases * lease_s + extra_s))
-
-
 def scenario_named(name: str) -> Scenario:
     """Returns the hand-written scenario or the pair of faults with this name. Raises KeyError."""
     return SCENARIOS[name] if name in SCENARIOS else pairs.PAIRS[name].scenario
@@ -260,41 +245,37 @@ def scenario_named(name: str) -> Scenario:
 
 def _possible(context: Context, chosen: Sequence[str]) -> list[Scenario]:
     """Returns the chosen scenarios (default: all) that can run here. Raises ScheduleError if no chosen one can."""
-    lacks = {name: scenario_named(name).why_not(context) for name in chosen or SCENARIOS}
+    lacks = {name: scenario_named(name).why_not(context) for name in chosen or scenarios_of(context.plugins)}
     if chosen and all(lacks.values()):
         raise ScheduleError("; ".join(f"the scenario {name} needs {lack}" for name, lack in lacks.items()))
-    if context.lease and all(lacks.values()):
-        raise ScheduleError("none of the selected fault types applies to the candidates or their lock service")
     return [scenario_named(name) for name, lack in lacks.items() if not lack]
 
 
-def _usual_order(rng: random.Random, possible: Sequence[Scenario], context: Context) -> Iterator[Scenario]:
-    """Yields scenarios endlessly in the default order: one pass of all scenarios, then scenarios and pairs in turn."""
-    passes = lease_scenarios.passes(rng, possible, context.lease) if context.lease else _passes(rng, possible)
+def _basic(context: Context) -> list[str]:
+    return [name for environment in context.environments for name in environment.basic]
+
+
+def _named(names: Iterable[str], possible: Sequence[Scenario]) -> list[Scenario]:
+    return [each for name in names for each in possible if each.name == name]
+
+
+def _usual_order(
+    rng: random.Random, possible: Sequence[Scenario], context: Context, only_opening: bool
+) -> Iterator[Scenario]:
+    """Yields scenarios in the default order: any opening, one pass of all, then scenarios and pairs in turn."""
+    opening = _named((name for each in context.environments for name in each.opening(context)), possible)
+    if only_opening and not opening:
+        opening = _named((name for each in context.environments for name in each.basic + each.after_basic), possible)
+    yield from opening
+    if only_opening and opening:
+        return
+    passes = context.rules(RoundRules).passes(context, rng, possible)
     fault_pairs = pairs.endless_pairs(context, rng)
     yield from next(passes)
     later = itertools.chain.from_iterable(passes)
     while True:
         yield from itertools.islice(fault_pairs, ROUNDS_PER_TURN)
         yield from itertools.islice(later, ROUNDS_PER_TURN)
-
-
-def _passes(rng: random.Random, possible: Sequence[Scenario]) -> Iterator[list[Scenario]]:
-    """Endlessly yields lists of scenarios to run in order: basic scenarios first, and random faults every third round.
-
-    A long scenario comes early in its pass, because the fault phase ends at the first round that does not fit.
-    """
-    basic = [each for each in BASIC if each in possible]
-    long = templates.endless_shuffle(rng, [each for each in possible if each.lasts_long])
-    rest = [each for each in possible if not (each in basic or each.lasts_long or each is scenarios.random_faults)]
-    opening = [each for each in CLIENT_BASIC + PRIMARY_BASIC if each in possible]
-    while True:
-        fresh = [each for each in rest if each not in opening]
-        in_pass = [*basic, *itertools.islice(long, 1), *rng.sample(fresh, len(fresh))]
-        rounds, opening = opening, []
-        for index in range(0, len(in_pass) or 1, 2):
-            rounds += [scenarios.random_faults, *in_pass[index : index + 2]]
-        yield rounds
 
 
 def _chosen_order(rng: random.Random, chosen: Sequence[Scenario]) -> Iterator[Scenario]:
@@ -320,19 +301,20 @@ def _rounds(script: ScenarioScript, order: Iterator[Scenario], gap_s: float, lon
     """
     misses, is_open = 0, False
     current: list[FaultSpec] = []
-    opening = OPENING + len(CLIENT_BASIC) if script.context.application else OPENING
+    opening = OPENING + len(_basic(script.context))
+    may_overlap = script.context.rules(RoundRules).may_overlap
     for number, scenario in enumerate(order, 1):
         faults = [replace(fault, scenario=f"{scenario.name}.{number}") for fault in _scenario_faults(script, scenario)]
         if not faults or (scenario.lasts_long and _end_s(faults) > longest_s):
             misses += 1
-            if misses > 2 * len(SCENARIOS):
+            if misses > MISSES_MAX:
                 break
         elif is_open and scenario.may_overlap and not _blocks(faults) and script.rng.random() < OVERLAP:
             current, is_open = current + _later(script.rng.uniform(0.6, 1) * _end_s(current), faults), False
         else:
             if current:
                 yield FaultRound(current, gap_s)
-            current, misses, is_open = faults, 0, scenario.may_overlap and number > opening and not script.context.lease
+            current, misses, is_open = faults, 0, scenario.may_overlap and number > opening and may_overlap
     yield FaultRound(current, gap_s)
 
 
@@ -415,66 +397,6 @@ def _with_references(fault: FaultSpec, ids: Mapping[str, str]) -> FaultSpec:
         when=fault.when and replace(fault.when, server=renamed(fault.when.server)),
         params={name: renamed(value) if isinstance(value, str) else value for name, value in fault.params.items()},
     )
-
-
-def _permanent(script: ScenarioScript, tolerated: int | None, isolate_leader: bool | None) -> list[FaultSpec]:
-    """Generates the permanent faults that take out the leader and some followers during majority recovery.
-
-    Only the leader is hit if members may have been removed, if the system has a primary with replicas, and in a lock
-    test.
-    """
-    if script.context.lease:
-        return lease_scenarios.permanent_faults(script)
-    fault_types = script.context.fault_types
-    tolerated = min(script.minority if tolerated is None else tolerated, 1 if REMOVE in fault_types else 4)
-    if script.context.primary:
-        tolerated = 1
-    if not tolerated:
-        return []
-    pool = templates.pool(script.rng, templates.permanent(), fault_types)
-    chosen = list(itertools.islice(pool, script.rng.randint(max(1, tolerated - 1), tolerated)))
-    if isolate_leader is None:
-        isolate_leader = ISOLATE.type in fault_types
-    if script.context.pods and script.context.primary and KILL.type in fault_types:
-        chosen = [KILL]
-    elif isolate_leader:
-        chosen[:1] = [ISOLATE]
-    faults = (templates.generate_fault(script.rng, template, script.context.detect_s) for template in chosen)
-    return [
-        replace(fault, at_s=PERMANENT_APART_S * index, targets="follower" if index else "leader")
-        for index, fault in enumerate(faults)
-    ]
-
-
-def _check_size(context: Context, duration_s: float) -> None:
-    """Raises ScheduleError if the cluster has too few servers, or TooShort if `duration_s` is too short."""
-    if context.servers < VOTERS_MIN and not context.primary:
-        raise ScheduleError(
-            f"a cluster of {context.servers} loses its quorum when any server fails; "
-            f"random faults need at least {VOTERS_MIN} servers"
-        )
-    # A recovery phase ends at convergence, so it rarely takes longer than a round, however long the deadlines are.
-    round_s = DETECTED * context.detect_s + 1.4 + context.settle_s
-    least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + round_s + 2 * min(round_s, context.recovery_s)))
-    if duration_s < least_s:
-        raise TooShort(
-            f"{duration_s:g} s is too short to inject faults and let the cluster recover; use at least {least_s:g} s"
-        )
-
-
-def _check_lock_test(roles: LeaseRoles, lease_s: float, duration_s: float) -> None:
-    """Raises TooShort if the time is too short, or ScheduleError if a fault would destroy the lock service's data."""
-    least_s = max(MIN_DURATION_S, math.ceil(LEASES_MIN * lease_s))
-    if duration_s < least_s:
-        raise TooShort(
-            f"{duration_s:g} s is too short for faults that last longer than the lease; use at least {least_s:g} s"
-        )
-    damaging = [fault_type for fault_type in roles.store_fault_types if FAULT_TYPES[fault_type].permanent_damage]
-    if damaging and 0 < roles.stores < STORES_WITH_MINORITY:
-        raise ScheduleError(
-            f"random {damaging[0]} faults need a lock service with at least {STORES_WITH_MINORITY} servers, so that "
-            "its data survives; use more servers, or write a schedule"
-        )
 
 
 def _check_changes(script: ScenarioScript) -> None:

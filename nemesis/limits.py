@@ -134,32 +134,17 @@ class _LimitedPart(NamedTuple):
     """Whether the part may target a spare host or a removed server, which is only known during the run."""
 
 
-def within(
-    schedule: Schedule,
-    limits: Limits,
-    servers: Sequence[str],
-    candidates: Sequence[str] = (),
-    spares: Sequence[str] = (),
-    **beside: tuple[str, ...],
-) -> tuple[Schedule, dict[str, str]]:
+def within(schedule: Schedule, limits: Limits, roles: ClusterView) -> tuple[Schedule, dict[str, str]]:
     """Returns the schedule without the faults that might exceed the limits, and the reasons by fault id.
 
-    Permanent faults get priority, because without one, majority recovery tests nothing. `beside` takes the `services`
-    and `coordinators` of a `ClusterView`.
+    Permanent faults get priority, because without one, majority recovery tests nothing. `roles` has the hosts by role,
+    and no leader.
     """
-    free = [server for server in servers if server not in limits.never]
+    free = [server for server in roles.servers if server not in limits.never]
     aimed: dict[str, tuple[str, ...]] = {}
-    view = ClusterView(
-        tuple(servers),
-        leader=next((server for server in free if server not in candidates), None),
-        reporter=next(iter(free), None),
-        protected=frozenset(limits.never),
-        candidates=tuple(candidates),
-        working=tuple(server for server in free if server in candidates)[:1],
-        aimed=aimed,
-        spares=tuple(spares),
+    view = msgspec.structs.replace(
+        roles.led_by(free), reporter=next(iter(free), None), protected=frozenset(limits.never), aimed=aimed
     )
-    view = msgspec.structs.replace(view, **beside)
     for fault in schedule.faults:
         is_change = FAULT_TYPES[fault.type].changes_members  # a replacement has a second host
         hosts = pick(fault.targets, view, rng_of(schedule.seed, fault.id)).hosts
@@ -167,7 +152,9 @@ def within(
     accepted: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
-        parts = [_resolve_part(part, schedule, view) for part in FAULT_TYPES[fault.type].parts(fault, len(servers))]
+        parts = [
+            _resolve_part(part, schedule, view) for part in FAULT_TYPES[fault.type].parts(fault, len(view.servers))
+        ]
         reason = next(filter(None, (_refusal(part, [*accepted, *parts], limits, view) for part in parts)), None)
         if reason:
             refused[fault.id] = reason
@@ -178,7 +165,7 @@ def within(
     if [fault.targets for fault in rest.faults] == [fault.targets for fault in kept]:
         return rest, refused
     # Removing a fault can widen other targets: "all except @f1" becomes "all". So check again.
-    rest, further = within(rest, limits, servers, candidates, spares, **beside)
+    rest, further = within(rest, limits, roles)
     return rest, refused | further
 
 

@@ -16,10 +16,7 @@ The rules:
     all the other servers.
 3.  There are hundreds of pairs, and a short campaign has time for a few dozen. `least_tried` therefore begins with the
     pairs that disturb the most, and spreads them over the roles and families. It gets to every pair in the end.
-4.  In a lease test, the leader is the lease holder, a follower is a waiting candidate, the others are the remaining
-    candidates, and the coordinators are the lock service. Its pairs have their own weights, because only a holder that
-    keeps running can cause an overlap.
-5.  With a primary and replicas, the roles have their own weights too. A failover involves the primary, its replicas and
+4.  With a primary and replicas, the roles have their own weights. A failover involves the primary, its replicas and
     the coordinators, so the pairs that hit two of these parties come first.
 
 Example: the first pairs for three voting servers, if the run can only kill them.
@@ -44,12 +41,10 @@ from onethrone.nemesis import templates
 from onethrone.nemesis.fault_types.clock import JUMP, SKEW
 from onethrone.nemesis.fault_types.interface import FaultTemplate, log_uniform
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
-from onethrone.nemesis.scenarios import BRIEF, Among, Scenario
+from onethrone.nemesis.scenario import Scenario
+from onethrone.nemesis.scenarios import BRIEF
 from onethrone.nemesis.schedule import with_scaled_params
-from onethrone.nemesis.script import DETECTED, OUTLASTS_LEASE, Context, Impossible, ScenarioScript, all_but
-from onethrone.nemesis.targets import WAITING, WORKING
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
-from onethrone.plugins.leases.nemesis.lease_scenarios import SLOW_STORE
+from onethrone.nemesis.script import DETECTED, Among, Context, Impossible, ScenarioScript
 
 LEADER, FOLLOWER, COORDINATORS, SAME, OTHERS = "leader", "follower", "coordinators", "same", "others"
 FIRST_ROLES = {LEADER: 1.0, FOLLOWER: 0.7, COORDINATORS: 0.5}
@@ -67,20 +62,8 @@ PRIMARY_ROLES = {
 A replica does not vote, so a pair that leaves the primary and the coordinators alone forces no decision.
 """
 
-LEASE_ROLES = {LEADER: 1.0, COORDINATORS: 0.4, OTHERS: 0.3, FOLLOWER: 0.15}
-LEASE_FIRST_FAMILIES = {"latency": 1.0, "partition": 0.8, "pause": 0.7, "crash": 0.5, "clock": 0.3, "disk": 0.3}
-LEASE_SECOND_FAMILIES = {"partition": 1.0, "pause": 0.5, "latency": 0.4, "crash": 0.4, "clock": 0.2, "disk": 0.2}
-"""The weights in `FaultPair.lease_weight`: of each role, and of each family as the first and as the second fault.
-
-Clock faults weigh little, because no lease is safe against them, and the checker has to allow for the overlaps.
-"""
-
 LATENCY = (0.2, 0.6)
 """The range of a slow link's or disk's delay, in timeouts: long enough to matter, but too short to be a failure."""
-LEASE_LATENCY = (1 / 3, 2 / 3)
-"""The same in a lease test. Most holders have a margin of up to a third of a lease, and give up at two thirds."""
-SLOW_STORE_WEIGHT = 8
-"""How much more often a candidate gets `slow-store` than each other latency fault, which also slows its handshakes."""
 VARIETY = 4
 """How strongly `least_tried` avoids the roles and families that have had a large share of the attempts."""
 
@@ -117,7 +100,7 @@ FAMILIES = {
     "disk": FaultFamily(_variants("disk-slow", "disk-failing", "disk-full"), 0.6, 0.25),
     "clock": FaultFamily(_variants("clock", variant=JUMP) + _variants("clock", variant=SKEW), 0.5, 0.25),
 }
-_LEAVE_SERVER_BEHIND = ("crash", "partition", "pause")
+LEAVE_SERVER_BEHIND = ("crash", "partition", "pause")
 """The families after which a server has to catch up. The others matter most while they last."""
 _ON_LINKS = ("partition", "latency")
 """The families that work on a server which is not running."""
@@ -156,20 +139,9 @@ class FaultPair(NamedTuple):
     def _families_weight(self) -> float:
         """The factor in the pair's priority that comes from its two fault families and their order."""
         first = FAMILIES[self.first.family].first_weight
-        if self.order == AFTER and self.first.family not in _LEAVE_SERVER_BEHIND:
+        if self.order == AFTER and self.first.family not in LEAVE_SERVER_BEHIND:
             first /= 2
         return first * FAMILIES[self.second.family].second_weight
-
-    @property
-    def lease_weight(self) -> float:
-        """A rough guess at how likely the pair is to expose a bug in a lease test, used as its priority."""
-        first = LEASE_FIRST_FAMILIES[self.first.family] * LEASE_ROLES[self.first.role]
-        if self.order == AFTER and self.first.family not in _LEAVE_SERVER_BEHIND:
-            first /= 2
-        second = LEASE_SECOND_FAMILIES[self.second.family] * LEASE_ROLES[_resolved_second(self).role]
-        if self.first.role == self.second.role == LEADER:
-            second /= 2  # unless the lease has moved by then, this repeats the pair that hits the same holder again
-        return first * second
 
     @property
     def tests_margins(self) -> bool:
@@ -210,6 +182,66 @@ PAIRS = {pair.name: pair for pair in _GRID if _is_meaningful(pair)}
 """Every pair by its name."""
 
 
+class PairRules:
+    """Decides the weights, targets and timing of pairs. Another kind of election overrides it (`Context.overrides`)."""
+
+    latency = LATENCY
+    everyone = "all"
+    """The target for all hosts that could lead."""
+    reaction_share = 0.7
+    """How often the cluster gets to react to a first fault that ends before the second begins."""
+    held_to_the_end: tuple[str, ...] = ()
+    """The families that, as the first of two overlapping faults, last as long as the second."""
+
+    def rivals(self, context: Context) -> int:
+        """Returns the number of hosts that could lead."""
+        return context.servers
+
+    def weight(self, context: Context, pair: FaultPair) -> float:
+        """Returns a rough guess at how likely the pair is to expose a bug, from 0 to 1."""
+        return pair.primary_weight if context.primary else pair.weight
+
+    def faults(self, script: ScenarioScript, aim: Aim) -> list[FaultTemplate]:
+        """Returns the templates of `aim.family` that this run can inject on `aim.role`, with targets set, or []."""
+        primary = script.context.primary
+        has_coordinators = bool(primary and primary.apart)
+        if aim.role == COORDINATORS and not has_coordinators:
+            return []
+        targets = {LEADER: ["leader"], FOLLOWER: ["follower"], COORDINATORS: ["majority", "majority", "minority"]}
+        aimed = [
+            template._replace(targets=target)
+            for template in FAMILIES[aim.family].variants
+            if script.available([template.type]) and _suits_shape(template.shape, aim.role, has_coordinators)
+            for target in targets.get(aim.role, ["all"])
+        ]
+        suited = set(script.suited(aimed))
+        return [template for template in aimed if template in suited]
+
+    def second_faults(self, script: ScenarioScript, pair: FaultPair, first: str) -> list[FaultTemplate]:
+        """Returns the templates to pick a pair's second fault from, with targets relative to its first fault.
+
+        `first` is the script's reference to the first fault.
+        """
+        usable = self.faults(script, resolved_second(pair))
+        if pair.first.role == COORDINATORS:
+            return usable
+        relative = {SAME: first, OTHERS: f"{self.everyone} except {first}", FOLLOWER: f"follower except {first}"}
+        return [template._replace(targets=relative.get(pair.second.role, template.targets)) for template in usable]
+
+    def await_reaction(self, script: ScenarioScript, aim: Aim) -> None:
+        """Adds a wait in which the cluster can react to the active fault, whose family and role are `aim`."""
+        if aim.family == "latency":
+            script.sleep(DETECTED)  # slow links may leave no leader, and a wait for one would take four timeouts
+        else:
+            script.converge()
+
+    def await_second_reaction(self, script: ScenarioScript, pair: FaultPair) -> None:
+        """Adds a wait in which the cluster can react to the pair's second fault."""
+        if pair.second.role in (OTHERS, COORDINATORS) and pair.second.family != "latency":
+            script.sleep(DETECTED)  # no failover is required, so the wait below may end before anybody has noticed
+        self.await_reaction(script, pair.second)
+
+
 # ---- which pairs to try ----------------------------------------------------------------------------------------------
 
 
@@ -219,21 +251,17 @@ def possible_pairs(context: Context) -> dict[str, float]:
     The weight is a guess at how likely that pair of faults is to expose a bug.
     """
     script = ScenarioScript(random.Random(0), context)
-    usable = {aim for aim in SECOND_AIMS if _templates(script, aim)}
-    pairs = [pair for pair in PAIRS.values() if pair.first in usable and _resolved_second(pair) in usable]
-    rivals = context.lease.candidates if context.lease else context.servers
-    if rivals < 3:  # the only other server is already covered as the leader or a follower
+    rules = context.rules(PairRules)
+    usable = {aim for aim in SECOND_AIMS if rules.faults(script, aim)}
+    pairs = [pair for pair in PAIRS.values() if pair.first in usable and resolved_second(pair) in usable]
+    if rules.rivals(context) < 3:  # the only other server is already covered as the leader or a follower
         pairs = [pair for pair in pairs if _suits_two_servers(pair)]
     if context.max_down is not None:
         pairs = [pair for pair in pairs if not pair.scenario.why_not(context)]
-    if context.lease:
-        return {pair.name: pair.lease_weight for pair in pairs}
-    if context.primary:
-        return {pair.name: pair.primary_weight for pair in pairs}
-    return {pair.name: pair.weight for pair in pairs}
+    return {pair.name: rules.weight(context, pair) for pair in pairs}
 
 
-def _resolved_second(pair: FaultPair) -> Aim:
+def resolved_second(pair: FaultPair) -> Aim:
     """Returns the fault family and target role of a pair's second fault, with `SAME` replaced by the first's role."""
     return pair.second._replace(role=pair.first.role) if pair.second.role == SAME else pair.second
 
@@ -298,13 +326,14 @@ def _write_during(pair: FaultPair, script: ScenarioScript) -> None:
     Chance decides whether the cluster gets to react to the first fault before that. The first fault usually ends soon
     after the second starts, and the second ends once the cluster has reacted to it.
     """
-    first = _start(script, _templates(script, pair.first), pair.first)
+    rules = script.context.rules(PairRules)
+    first = _start(script, rules.faults(script, pair.first), pair.first)
     if script.rng.random() < 0.4:
-        _await_reaction(script, pair.first)
+        rules.await_reaction(script, pair.first)
     else:
         script.sleep(script.rng.uniform(0.3, 1))
-    second = _start(script, _second_templates(script, pair, first), pair.second)
-    if not (script.context.lease and pair.first.family == "latency"):  # or the last replies would no longer be late
+    second = _start(script, rules.second_faults(script, pair, first), pair.second)
+    if pair.first.family not in rules.held_to_the_end:
         script.sleep(script.rng.uniform(0.1, 0.8))
         script.stop(first)
     _hold_second(script, pair)
@@ -316,10 +345,10 @@ def _write_after(pair: FaultPair, script: ScenarioScript) -> None:
 
     Chance decides whether the second fault starts while the cluster is recovering, or as soon as it has recovered.
     """
-    first = _start(script, _templates(script, pair.first), pair.first)
-    # A holder that has lost its lease is only another waiting candidate, so more of a lease test's faults are brief.
-    if script.rng.random() < (0.4 if script.context.lease else 0.7):
-        _await_reaction(script, pair.first)
+    rules = script.context.rules(PairRules)
+    first = _start(script, rules.faults(script, pair.first), pair.first)
+    if script.rng.random() < rules.reaction_share:
+        rules.await_reaction(script, pair.first)
     else:
         script.sleep(script.rng.uniform(BRIEF, 0.6))
     script.stop(first)
@@ -327,7 +356,7 @@ def _write_after(pair: FaultPair, script: ScenarioScript) -> None:
         script.converge()
     else:
         script.sleep(seconds=log_uniform(script.rng, 30, 1000 * script.context.settle_s) / 1000)
-    _start(script, _second_templates(script, pair, first), pair.second)
+    _start(script, rules.second_faults(script, pair, first), pair.second)
     _hold_second(script, pair)
 
 
@@ -336,32 +365,10 @@ def _hold_second(script: ScenarioScript, pair: FaultPair) -> None:
 
     A quarter of the crashes only get a brief wait, which makes them quick restarts.
     """
-    aim = _resolved_second(pair) if script.context.lease else pair.second
-    if aim.family == "crash" and script.rng.random() < 0.25:
+    if pair.second.family == "crash" and script.rng.random() < 0.25:
         script.sleep(script.rng.uniform(BRIEF, 0.4))
-        return
-    if aim.role in (OTHERS, COORDINATORS) and aim.family != "latency" and not script.context.lease:
-        script.sleep(DETECTED)  # no failover is required, so the wait below may end before anybody has noticed
-    _await_reaction(script, aim)
-
-
-def _await_reaction(script: ScenarioScript, aim: Aim) -> None:
-    """Adds a wait to the script in which the cluster can react to the active fault, whose family and role are `aim`.
-
-    Depending on the fault, it waits until the cluster has converged, for a fixed time, or both.
-    """
-    if not script.context.lease:
-        if aim.family == "latency":
-            script.sleep(DETECTED)  # slow links may leave no leader, and a wait for one would take four timeouts
-        else:
-            script.converge()
-    elif aim.family not in _LEAVE_SERVER_BEHIND:
-        script.sleep(OUTLASTS_LEASE)  # a degraded holder may keep its lease, so there is no failover to wait for
-    elif aim == Aim("crash", LEADER):
-        script.converge()
     else:
-        script.sleep(DETECTED)  # until a lease or a session has expired, even if its owner has not noticed
-        script.converge()
+        script.context.rules(PairRules).await_second_reaction(script, pair)
 
 
 def _start(script: ScenarioScript, usable: list[FaultTemplate], aim: Aim) -> str:
@@ -373,65 +380,10 @@ def _start(script: ScenarioScript, usable: list[FaultTemplate], aim: Aim) -> str
         raise Impossible([template.type for template in FAMILIES[aim.family].variants])
     fault = templates.generate_fault(script.rng, script.rng.choice(usable), script.context.detect_s)
     if "delay_ms" in fault.params:
-        latency = LEASE_LATENCY if script.context.lease else LATENCY
+        latency = script.context.rules(PairRules).latency
         params = {"delay_ms": script.ms(script.rng.uniform(*latency))}
         fault = with_scaled_params(replace(fault, params=params), 1)  # keeps the delay within its range
     return script.add(fault)
-
-
-def _second_templates(script: ScenarioScript, pair: FaultPair, first: str) -> list[FaultTemplate]:
-    """Returns the templates to pick a pair's second fault from, with targets relative to the hosts of its first fault.
-
-    `first` is the script's reference to the first fault.
-    """
-    usable = _templates(script, _resolved_second(pair))
-    if pair.first.role == COORDINATORS:
-        return usable
-    relative = {SAME: first, OTHERS: all_but(first), FOLLOWER: f"follower except {first}"}
-    if script.context.lease:
-        relative[OTHERS] = f"candidates except {first}"
-        if (pair.first.family, pair.order, pair.second.role) == ("latency", DURING, SAME):
-            # Any other partition drops the late replies too, and the pair would be no more than that partition.
-            usable = [template for template in usable if template.shape == "mute"] or usable
-    return [template._replace(targets=relative.get(pair.second.role, template.targets)) for template in usable]
-
-
-def _templates(script: ScenarioScript, aim: Aim) -> list[FaultTemplate]:
-    """Returns the fault templates of `aim.family` that this run can inject on `aim.role`, with targets set, or []."""
-    if script.context.lease:
-        return _lease_templates(script.context.lease, aim)
-    primary = script.context.primary
-    has_coordinators = bool(primary and primary.apart)
-    if aim.role == COORDINATORS and not has_coordinators:
-        return []
-    targets = {LEADER: ["leader"], FOLLOWER: ["follower"], COORDINATORS: ["majority", "majority", "minority"]}
-    aimed = [
-        template._replace(targets=target)
-        for template in FAMILIES[aim.family].variants
-        if script.available([template.type]) and _suits_shape(template.shape, aim.role, has_coordinators)
-        for target in targets.get(aim.role, ["all"])
-    ]
-    suited = set(script.suited(aimed))
-    return [template for template in aimed if template in suited]
-
-
-def _lease_templates(roles: LeaseRoles, aim: Aim) -> list[FaultTemplate]:
-    """Returns the fault templates of `aim.family` that a lease test can inject on `aim.role`, with targets set.
-
-    For candidates, the templates that delay the lock service's replies are repeated, so that they are picked more
-    often.
-    """
-    targets = {LEADER: [WORKING], FOLLOWER: [WAITING], OTHERS: ["candidates"], COORDINATORS: roles.store_targets}
-    shapes = ("", "deaf") if roles.has_protected_hosts else ("", "isolate", "deaf", "mute")
-    usable = [
-        template._replace(targets=target)
-        for template in FAMILIES[aim.family].variants
-        for target in targets.get(aim.role, ())
-        if template.shape in shapes and roles.allows(template.type, target)
-    ]
-    if aim.role == COORDINATORS:
-        return usable
-    return usable + [template for template in usable if template.type in SLOW_STORE] * (SLOW_STORE_WEIGHT - 1)
 
 
 def _suits_shape(shape: str, role: str, has_coordinators: bool) -> bool:

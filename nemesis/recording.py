@@ -37,12 +37,10 @@ from onethrone.nemesis import target_lists
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec, ResolvedFault, resolve
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.target_lists import FaultReference, Term
-from onethrone.nemesis.targets import SPARE, STORE, STORE_LEADER, WAITING, WORKING, ClusterView
+from onethrone.nemesis.targets import SPARE, STORE_LEADER, TARGETS, ClusterView
 
 STEP_S = 0.001
 """The minimum time between two steps, so that a repeat keeps their order."""
-_WHOLE_ROLES = ("all", "candidates", STORE)
-"""Targets that mean the same servers with any leader, and so single out none."""
 
 
 class Recording:
@@ -80,7 +78,7 @@ class Recording:
         """Records that a fault has started. `hosts` are its targets from `resolve`, if it was resolved there."""
         self._faults[fault.id] = replace(fault, at_s=self._step(at_s), until="")
         self._phases_s.clear()
-        self._in_force[fault.id] = () if fault.targets in _WHOLE_ROLES else tuple(hosts)
+        self._in_force[fault.id] = () if _is_whole_role(fault.targets) else tuple(hosts)
         terms = target_lists.parse(fault.targets)
         if FAULT_TYPES[fault.type].changes_members:
             self._known |= {host: _reference(fault.id, hosts, host) for host in hosts}
@@ -133,7 +131,7 @@ class Recording:
         """Returns one target, such as "followers", for these hosts. "" if none fits or earlier faults split them."""
         word = _group(set(hosts), view) if len(hosts) > 1 else ""
         are_alike = not any(self._in_force.values()) and self._known.keys().isdisjoint(hosts)
-        return word if word in _WHOLE_ROLES or are_alike else ""
+        return word if _is_whole_role(word) or are_alike else ""
 
     def _terms(self, hosts: Sequence[str], view: ClusterView) -> list[Term]:
         """Returns, for each host, a symbolic target term that selects the equivalent server in another run."""
@@ -142,7 +140,8 @@ class Recording:
             for fault_id, servers in reversed(self._in_force.items())
             for host in servers
         }
-        roles = {view.leader: STORE_LEADER, view.holder: WORKING} if view.candidates else {view.leader: "leader"}
+        # Without contenders, the two are the same host, and the second entry wins.
+        roles = {view.leader: STORE_LEADER, view.tested_leader: view.alias("leader")}
         earlier = {host: str(reference) for host, reference in self._known.items() if host not in roles}
         outside = {host: earlier.get(host, target_lists.name_of(host)) for host in hosts if host not in view.servers}
         names = roles | outside | dict.fromkeys(view.spares[:1], SPARE) | held
@@ -154,13 +153,14 @@ def _reference(fault_id: str, hosts: Sequence[str], host: str) -> FaultReference
     return FaultReference(fault_id, hosts.index(host) + 1 if len(hosts) > 1 else 0)
 
 
+def _is_whole_role(word: str) -> bool:
+    """Returns True for a target that means the same servers with any leader, and so singles out none."""
+    return word in TARGETS and TARGETS[word].is_whole_role
+
+
 def _group(hosts: set[str], view: ClusterView) -> str:
     """Returns the target word, such as "all", that selects exactly these hosts, or "" if there is none."""
-    servers, candidates = set(view.servers), set(view.candidates)
-    followers = candidates - {view.holder} if candidates else servers - {view.leader}
-    stores = set(view.voting_coordinators) or servers - candidates
-    groups = {"all": servers, "candidates": candidates, STORE: stores, "followers": followers}
-    return next((word for word, members in groups.items() if members == hosts), "")
+    return next((word for word, members in view.groups.items() if members == hosts), "")
 
 
 def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: ClusterView) -> Term:
@@ -168,12 +168,12 @@ def _other(host: str, held: dict[str, str], earlier: dict[str, str], view: Clust
 
     `held` has references to the servers under active faults, and `earlier` to the servers of earlier faults.
     """
-    if host in view.candidates:
-        word, peers = WAITING, set(view.candidates)
+    if host in view.contenders:
+        word, peers = view.alias("follower"), set(view.contenders)
     elif host in view.observers:
         word, peers = "observer", set(view.observers)
     else:
-        word = "voter" if view.candidates else "follower"
+        word = "voter" if view.contenders else "follower"
         peers = set(view.servers if view.voting_coordinators else view.voters)
     excluded = [STORE_LEADER] if word == "voter" and view.leader else []
     others = held if host in earlier else earlier | held

@@ -9,9 +9,8 @@ The rules:
 1.  A scenario uses only roles, timeouts and events. It knows nothing about any particular system.
 2.  A correct system keeps its guarantees in every scenario.
 3.  A scenario may miss its target situation. It counts as a hit only if the history has the signs listed in `shows`.
-4.  A scenario is for servers that vote, for a primary that coordinators replace, or for both. Most
-    scenarios for lease tests are in `plugins.leases.nemesis.lease_scenarios`.
-5.  The scenarios that test clients only run with an application. `converge` then also waits for the application.
+4.  A scenario is for servers that vote, for a primary that coordinators replace, or for both.
+    Plug-ins add their own (`nemesis.scenario.ScenarioSet`).
 
 Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
 
@@ -23,23 +22,20 @@ Example: this is all that a new scenario takes.  Its name is `restart-of-all`.
 
 from __future__ import annotations
 
-import enum
 import itertools
-import random
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
 from onethrone.nemesis import templates
 from onethrone.nemesis.dns_rounds import DNS_FAULT_TYPES
+from onethrone.nemesis.extensions import NameTable, inserted, scenario_owners
 from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate, When, log_uniform
 from onethrone.nemesis.fault_types.members import VIA
-from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
+from onethrone.nemesis.faults import CORE_FAULT_TYPES, FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
-from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.member_rounds import ADD, MEMBERSHIP_FAULT_TYPES, REMOVE
-from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.scenario import Scenario, ScenarioSign, scenario, scenario_sets, scenarios_in
 from onethrone.nemesis.script import (
     CRASH,
     DELAY,
@@ -48,24 +44,18 @@ from onethrone.nemesis.script import (
     GAP,
     LOAD,
     LOOKING,
-    LOSE_REPLIES,
-    NEW_ADDRESS,
-    OUTLASTS_LEASE,
     PARTITION,
     QUIET,
     VOTED,
-    WITHIN_LEASE,
-    ApplicationRoute,
+    Among,
     Context,
     Impossible,
-    Primary,
     ScenarioScript,
     all_but,
     several,
 )
-from onethrone.nemesis.target_lists import HOST_PREFIX, name_of
-from onethrone.nemesis.targets import APPLICATION, PROXIES, REPORTER, SENTINELS, SPARE, STORE, WAITING, WORKING
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.nemesis.target_lists import HOST_PREFIX
+from onethrone.nemesis.targets import REPORTER, SPARE, STORE
 
 WRITERS = 15
 """Number of writers in a burst of load."""
@@ -82,28 +72,15 @@ SILENT_PARTITION = ("partition", "refuse")
 """Prefers dropping packets, so that requests hang. `refuse` would fail them at once."""
 PARTITION_SETUP_S = 0.2
 """How long busy hosts take to put a partition into effect."""
-ATTEMPTS_MAX = 5
-"""How many times to generate a scenario before giving up on staying within `max_down`."""
 REJECTED_WRITES_S = 5.0
 """How long clients get to try writes that a primary must not acknowledge. One such write may hang for seconds."""
-LOST_REPLIES_S = 20.0
-"""How long replies are lost. That is enough to hit a commit of one client that pauses 0.5 s after each error."""
-PROXY_DOWN_S = 3.0
-LONG_OUTAGE_S = 40.0
-"""Longer than ten retries with the usual backoff, and than a timeout of 30 s for a connection from a pool."""
-HELLO_S = 5.0
-"""Time for the Sentinels to learn each other's addresses, which they announce every 2 s."""
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
 LONG_PARTITION_S = (27.0, 33.0)
 """TCP retransmits 25 s into a partition, and then not for 26 s. These durations leave the longest silence."""
-LONG_LEASES = 3.0
-"""The length of a long random fault in a lease test, in leases."""
-LEASE_EVENT_MAX_S = 20.0
-"""The longest that a random fault in a lease test waits for an event."""
 
 
-class Sign(enum.Enum):
-    """Evidence that a scenario hit its target situation, found in the history before the next scenario starts."""
+class Sign(ScenarioSign):
+    """The signs of the core's scenarios."""
 
     FAILOVER = "another server took over from the leader"
     LEADERS_IN_A_ROW = "two consecutive leaders were isolated with unacknowledged writes"
@@ -126,23 +103,11 @@ class Sign(enum.Enum):
     COORDINATORS_OUT = "most coordinators were down, paused or partitioned from the primary until they timed out"
     COORDINATOR_WITH_PRIMARY = "the primary was partitioned from most coordinators, but still reached at least one"
     LAGGING_REPLICA = "the primary died while replication to a replica was blocked"
-    LOST_REPLY = "a reply to the application was lost, and its connection was reset"
-    PROXY_RESTART = "a proxy went down and was restarted"
-    OLD_PRIMARY_BACK = "a leader that had been replaced came back as a follower"
-    SILENT_PRIMARY = "another server took over while the application's packets to the leader were dropped"
-    SWITCHOVER = "a leader was asked to step down, and another server took over"
-    DEAD_SEED = "another server took over while the first server or Sentinel was down"
-    LONG_OUTAGE = "the application could not reach the cluster for half a minute"
-    CHANGED_ADDRESS = "a proxy, the Sentinels or the leader changed their address"
-    LEASE_FAILOVER = "another candidate took over the lease"
-    LEADER_POD_REPLACED = "the leader's pod was deleted, and its replacement started"
-    REPLACED_IN_PARTITION = "the replacement of a deleted pod started while it was isolated"
-    ALL_PODS_REPLACED = "all members' pods were deleted together, and their replacements started"
 
     @property
     def key(self) -> str:
         """The sign's name in a history, and in `checker.conclusions.scenario_evidence`."""
-        return _KEYS_IN_HISTORY.get(self, self.name.lower().replace("_", "-"))
+        return _KEYS_IN_HISTORY.get(self, super().key)
 
 
 _KEYS_IN_HISTORY = {
@@ -154,225 +119,37 @@ _KEYS_IN_HISTORY = {
 """The signs that histories record under an older name."""
 
 
-class Among(enum.Flag):
-    """The types of cluster that a scenario applies to: voting servers, a primary with replicas, or a lease test.
-
-    `PODS` means either of the first two, but only on Kubernetes.
-    """
-
-    VOTERS = enum.auto()
-    REPLICAS = enum.auto()
-    CANDIDATES = enum.auto()
-    PODS = enum.auto()
-    SERVERS = VOTERS | REPLICAS
-    ANY = SERVERS | CANDIDATES
-
-
-_CLUSTER_TYPES = {
-    Among.VOTERS: "servers that elect their own leader",
-    Among.REPLICAS: "a primary with replicas",
-    Among.CANDIDATES: "candidates that compete for a lease",
-    Among.PODS: "pods on Kubernetes",
-}
-
-
-def _cluster_type(context: Context) -> Among:
-    """Returns `CANDIDATES` for a lease test, `REPLICAS` for a primary with replicas, and otherwise `VOTERS`."""
-    if context.lease:
-        return Among.CANDIDATES
-    return Among.REPLICAS if context.primary else Among.VOTERS
-
-
-class Scenario(NamedTuple):
-    """A named function that writes a sequence of faults to a `ScenarioScript`.
-
-    Attributes:
-        name: The name in plans, schedules and reports.
-        doc: One sentence that says what happens.
-        write: The function. It raises `Impossible` if the run lacks something that it needs.
-        shows: The signs that show, together with a verified fault, that the scenario hit its target situation.
-        introduces: The fault types that the scenario exists for, which are not picked at random.
-        lasts_long: Whether it takes tens of seconds, even with shortened timeouts.
-        is_race: Whether a fault must land within a small part of a timeout, which is rare with shortened timeouts.
-        among: The types of cluster that it is for.
-        has_setting: For a scenario that tests a setting of a primary, returns whether that setting is on.
-        tests_clients: Whether it aims at the user's application, and so needs one.
-        may_overlap: Whether the generator may now and then let it overlap with the scenario before or after it.
-        suits_lease: For a scenario that needs a certain type of lock service, returns whether a lease test has that.
-    """
-
-    name: str
-    doc: str
-    write: Callable[[ScenarioScript], None]
-    shows: tuple[Sign, ...] = ()
-    introduces: tuple[str, ...] = ()
-    lasts_long: bool = False
-    is_race: bool = False
-    among: Among = Among.VOTERS
-    has_setting: Callable[[Primary], bool] | None = None
-    tests_clients: bool = False
-    may_overlap: bool = True
-    suits_lease: Callable[[LeaseRoles], bool] | None = None
-
-    def suits(self, context: Context) -> bool:
-        """Returns True if the scenario is for this type of cluster, and for its type of lock service if any.
-
-        A scenario that tests a setting is only for clusters that have that setting, and one that tests clients is only
-        for runs with an application.
-        """
-        if Among.PODS in self.among:
-            return context.pods is not None
-        if self.tests_clients:
-            return context.application is not None
-        if self.has_setting:
-            return context.primary is not None and self.has_setting(context.primary)
-        if self.suits_lease and context.lease:
-            return self.suits_lease(context.lease)
-        return _cluster_type(context) in self.among
-
-    def generate(self, script: ScenarioScript) -> list[FaultSpec]:
-        """Generates the scenario's faults, timed from its start. Raises Impossible if it cannot run here.
-
-        A sequence is pointless with some steps missing, so the scenario must stay within `max_down` as a whole.
-        """
-        if self.tests_clients and not self.suits(script.context):
-            raise Impossible(needs="an application (docs/applications.md)")
-        if self.has_setting and script.context.primary and not self.suits(script.context):
-            raise Impossible(needs="the setting that it tests (docs/scenarios.md)")
-        if self.suits_lease and script.context.lease and not self.suits(script.context):
-            raise Impossible(needs="another type of lock service (docs/leases.md)")
-        if not self.suits(script.context):
-            raise Impossible(needs=" or ".join(text for among, text in _CLUSTER_TYPES.items() if among in self.among))
-        for _ in range(ATTEMPTS_MAX):
-            script.begin()
-            self.write(script)
-            faults = script.finish()
-            if self is random_faults or self.introduces or _keeps_to_limit(faults, script.context):
-                return faults
-        raise Impossible(needs="a higher max_down")
-
-    def why_not(self, context: Context) -> Impossible | None:
-        """Returns an `Impossible` that says what the scenario lacks in this cluster, or None if it can run."""
-        try:
-            self.generate(ScenarioScript(random.Random(0), context))
-        except Impossible as lack:
-            return lack
-        return None
-
-
-def _keeps_to_limit(faults: list[FaultSpec], context: Context) -> bool:
-    """Returns True if the faults stay within the context's `max_down`, whichever server is leader."""
-    if context.max_down is None:
-        return True
-    end_s = max(fault.latest_s + (fault.for_s or 0) for fault in faults)
-    schedule = Schedule.fault_phase_only(faults, servers=context.servers, end_s=end_s)
-    servers = [f"n{index + 1}" for index in range(context.servers)]
-    coordinators = tuple(f"d{index + 1}" for index in range(_coordinators(context)))
-    candidates = servers[context.lease.stores :] if context.lease else []
-    limits = Limits(context.max_down)
-    _, refused = within(schedule, limits, servers, candidates, services=coordinators, coordinators=coordinators)
-    return not refused
-
-
 def _coordinators(context: Context) -> int:
     """Returns the number of coordinators on their own hosts, which is 0 if the servers vote."""
     return context.primary.apart if context.primary else 0
 
 
-SCENARIOS: dict[str, Scenario] = {}
-"""Every scenario by its name. `nemesis.generator` and `nemesis.pairs` import the scenarios for lease tests."""
-
-
-def scenario(
-    *shows: Sign,
-    introduces: tuple[str, ...] = (),
-    lasts_long: bool = False,
-    is_race: bool = False,
-    among: Among = Among.VOTERS,
-    has_setting: Callable[[Primary], bool] | None = None,
-    tests_clients: bool = False,
-    suits_lease: Callable[[LeaseRoles], bool] | None = None,
-) -> Callable[[Callable[[ScenarioScript], None]], Scenario]:
-    """Returns a decorator that registers a function as a `Scenario`, with its name and its docstring's first line."""
-
-    def register(write: Callable[[ScenarioScript], None]) -> Scenario:
-        name, doc = write.__name__.replace("_", "-"), (write.__doc__ or "").partition("\n")[0]
-        may_overlap = not (lasts_long or introduces or tests_clients or among == Among.PODS)
-        SCENARIOS[name] = Scenario(
-            name,
-            doc,
-            write,
-            shows,
-            introduces,
-            lasts_long,
-            is_race,
-            among,
-            has_setting,
-            tests_clients,
-            may_overlap,
-            suits_lease,
-        )
-        return SCENARIOS[name]
-
-    return register
-
-
 # ---- any fault type --------------------------------------------------------------------------------------------------
 
 
-@scenario(among=Among.ANY)
+@scenario(among=Among.ANY, is_sequence=False)
 def random_faults(script: ScenarioScript) -> None:
     """A fault forces a leader change, and a few random faults overlap with the election."""
-    if script.context.lease:
-        _random_lease_faults(script)
-        return
-    rng, timeout_s = script.rng, script.context.timeout_s
-    if not (first := next(script.deposing, None) or next(script.others, None)):
-        raise Impossible(CRASH)
-    for_s = DETECTED * timeout_s + rng.uniform(0, min(1.0, timeout_s))
-    script.add(_pick_fault(script, first, for_s))
-    for template in itertools.islice(script.others, rng.randint(4, 6)):
-        fault = _pick_fault(script, template, max(0.05, 0.7 * for_s * rng.uniform(template.low, template.high)))
-        may_wait = fault.targets in ONE_SERVER and not fault.shape and script.context.events
-        if may_wait and rng.random() < 0.3:
-            script.add(replace(fault, targets=REPORTER, when=_any_event(script, for_s)))
-        else:
-            script.add(replace(fault, at_s=rng.uniform(0, 0.5 * for_s)))
+    script.context.rules(RandomFaults).write(script)
 
 
-def _random_lease_faults(script: ScenarioScript) -> None:
-    """Adds one random fault to a lease test. Half of the time, a second starts during it, or at an event soon after."""
-    rng, context = script.rng, script.context
-    first = _random_lease_fault(script)
-    script.add(first)
-    if rng.random() < 0.5:
-        return
-    second, first_s = _random_lease_fault(script), first.for_s or 0.0
-    may_wait = (
-        second.targets in (WORKING, WAITING)
-        and second.shape in ("", *templates.SHAPES_OF_ONE)
-        and len(FAULT_TYPES[second.type].parts(second, context.servers)) == 1
-        and script.available([second.type], REPORTER)
-    )
-    if may_wait and context.events and rng.random() < 0.5:
-        within_s = round(min(LEASE_EVENT_MAX_S, first_s + context.timeout_s), 3)
-        script.add(replace(second, targets=REPORTER, when=When(rng.choice(context.events), within_s=within_s)))
-    else:
-        script.add(replace(second, at_s=rng.uniform(0.1, 0.9) * first_s))
+class RandomFaults:
+    """Writes the scenario `random-faults`. Another kind of election overrides it (`Context.overrides`)."""
 
-
-def _random_lease_fault(script: ScenarioScript) -> FaultSpec:
-    """Generates a random fault for a lease test, with a random duration that is shorter or longer than the lease.
-
-    It does not add the fault to the script. Raises Impossible if no fault type is available.
-    """
-    if not (template := next(script.others, None)):
-        raise Impossible(CRASH)
-    lease_s = script.context.timeout_s
-    leases = script.rng.choice((WITHIN_LEASE, OUTLASTS_LEASE, OUTLASTS_LEASE, LONG_LEASES))
-    fault = _pick_fault(script, template, leases * lease_s * script.rng.uniform(1, 1.2))
-    parts = len(FAULT_TYPES[fault.type].parts(fault, script.context.servers))
-    return fault if parts == 1 else replace(fault, for_s=round(max(LONG_LEASES, parts) * lease_s, 3))
+    def write(self, script: ScenarioScript) -> None:
+        """Adds one round of random faults to the script. Raises Impossible if no fault type is available."""
+        rng, timeout_s = script.rng, script.context.timeout_s
+        if not (first := next(script.deposing, None) or next(script.others, None)):
+            raise Impossible(CRASH)
+        for_s = DETECTED * timeout_s + rng.uniform(0, min(1.0, timeout_s))
+        script.add(_pick_fault(script, first, for_s))
+        for template in itertools.islice(script.others, rng.randint(4, 6)):
+            fault = _pick_fault(script, template, max(0.05, 0.7 * for_s * rng.uniform(template.low, template.high)))
+            may_wait = fault.targets in ONE_SERVER and not fault.shape and script.context.events
+            if may_wait and rng.random() < 0.3:
+                script.add(replace(fault, targets=REPORTER, when=_any_event(script, for_s)))
+            else:
+                script.add(replace(fault, at_s=rng.uniform(0, 0.5 * for_s)))
 
 
 @scenario(Sign.FAILOVER, among=Among.SERVERS)
@@ -470,7 +247,7 @@ def interrupted_handover(script: ScenarioScript) -> None:
     """The leader tries to hand over to an isolated follower, and is then isolated too. Later, each server must lead."""
     lagging = script.start(SILENT_PARTITION, several(script.minority, "follower"))
     _write(script, "leader", 0.3, writers=2)
-    _hand_over(script, script.minority)  # the system chooses the successor, so the lead may have to go round first
+    hand_over(script, script.minority)  # the system chooses the successor, so the lead may have to go round first
     for _ in range(4):  # an impatient operator
         script.hit(STEP_DOWN, "leader", script.rng.uniform(0.4, 0.6))
     script.hit(STEP_DOWN, "leader", script.rng.uniform(0, 0.3))
@@ -478,7 +255,7 @@ def interrupted_handover(script: ScenarioScript) -> None:
     script.stop(lagging)
     script.sleep(DETECTED)  # it returns while its requests still hang
     script.stop(old)
-    _hand_over(script, script.context.servers)
+    hand_over(script, script.context.servers)
 
 
 # ---- logs ------------------------------------------------------------------------------------------------------------
@@ -587,7 +364,7 @@ def primary_loses_coordinators(script: ScenarioScript) -> None:
 def coordinators_down(script: ScenarioScript) -> None:
     """A majority of the DCS servers or Sentinels is down or paused for longer than the failure detection timeout."""
     _require_coordinators(script, 1)
-    if script.context.pods and script.context.pods.has_external:  # they must keep running, so they only seem down
+    if not script.context.allows("kill", STORE):  # they must keep running, so they only seem down
         script.hit(SILENT_PARTITION, STORE, DETECTED, "split")
         return
     script.hit([*script.any_of("kill", "pause"), *CRASH], "majority", DETECTED)
@@ -678,138 +455,6 @@ def _outlast_failover(script: ScenarioScript) -> None:
     script.sleep(GAP)
 
 
-# ---- the application's clients ---------------------------------------------------------------------------------------
-
-
-@scenario(Sign.LOST_REPLY, tests_clients=True)
-def lost_reply(script: ScenarioScript) -> None:
-    """For 20 s, some replies to the application are lost, including replies to commits. Their connections are reset."""
-    _require_own_host(script)
-    script.start(LOSE_REPLIES, APPLICATION)
-    script.sleep(seconds=LOST_REPLIES_S)
-
-
-@scenario(Sign.PROXY_RESTART, tests_clients=True)
-def restarted_proxy(script: ScenarioScript) -> None:
-    """The proxies between the application and the cluster are killed, and restart 3 s later."""
-    if not _route(script).proxies:
-        raise Impossible(needs="a proxy, such as HAProxy or PgBouncer")
-    script.start(("kill", "stop"), PROXIES)
-    script.sleep(seconds=PROXY_DOWN_S)
-
-
-@scenario(Sign.FAILOVER, Sign.OLD_PRIMARY_BACK, tests_clients=True)
-def killed_primary(script: ScenarioScript) -> None:
-    """The primary is killed, and refuses connections. Later it restarts at the same address, as a read-only replica."""
-    script.start(("kill", "stop"), "leader")
-    script.converge()
-
-
-@scenario(Sign.LONG_OUTAGE, lasts_long=True, tests_clients=True)
-def long_outage(script: ScenarioScript) -> None:
-    """All connections of the application are refused for 40 s, which exhausts a limited number of retries."""
-    _require_own_host(script)
-    script.start(PARTITION, APPLICATION, "split")
-    script.sleep(seconds=LONG_OUTAGE_S)
-
-
-@scenario(Sign.SWITCHOVER, tests_clients=True)
-def switchover(script: ScenarioScript) -> None:
-    """The primary is asked to step down, as for planned maintenance, and stays up as a read-only replica."""
-    _hand_over(script, 1)
-
-
-@scenario(Sign.FAILOVER, Sign.OLD_PRIMARY_BACK, tests_clients=True)
-def demoted_primary(script: ScenarioScript) -> None:
-    """The primary is partitioned from the cluster but not from the application, and is demoted while still in use."""
-    primary = "leader"
-    if _coordinators(script.context):
-        # This partition comes first. Replicas that lose a working primary may be stale, so no failover would be due.
-        primary = script.start(SILENT_PARTITION, primary, FROM_STORE)
-    script.start(SILENT_PARTITION, primary, FROM_PEERS)
-    script.converge()
-
-
-@scenario(Sign.DEAD_SEED, tests_clients=True)
-def dead_first_seed(script: ScenarioScript) -> None:
-    """The primary changes while the first Sentinel, or else the first server in the connection string, is down."""
-    route = _route(script)
-    if route.proxies or len(route.sentinels or range(script.context.servers)) < 3:
-        raise Impossible(needs="three or more Sentinels or servers, and no proxy in front of them")
-    _require_own_host(script)
-    if route.sentinels:
-        if script.context.pods and script.context.pods.has_external:
-            raise Impossible(needs="coordinators that are all in the namespace under test")
-        script.start(("host-kill", *CRASH), name_of(route.sentinels[0]))
-        script.start(CRASH, "leader")
-    else:
-        script.start(("host-kill", *CRASH), name_of(route.first_member))
-        script.converge()
-        script.start(STEP_DOWN, "leader")  # a second crash could leave no majority
-    script.converge()
-
-
-@scenario(Sign.SILENT_PRIMARY, tests_clients=True)
-def silent_primary(script: ScenarioScript) -> None:
-    """The primary goes silent for everyone, including the application and its proxies, and closes no connection."""
-    # When a partition heals, even a client without any timeout gets an answer. After a host crash it might never.
-    fault_types: tuple[str, ...] = ("partition", "host-kill", "pause")
-    if _route(script).behind_service:
-        fault_types = ("pause",)
-    script.start(fault_types, "leader")
-    script.converge()
-
-
-@scenario(Sign.CHANGED_ADDRESS, tests_clients=True)
-def changed_address(script: ScenarioScript) -> None:
-    """The names that the application uses get new addresses: those of its proxy, the Sentinels or the servers."""
-    _require_own_host(script)
-    route, primary = _route(script), script.context.primary
-    if route.proxies:  # the servers stay, because HAProxy by default looks up their names only once
-        script.start(NEW_ADDRESS, ", ".join(map(name_of, route.proxies)))
-        script.sleep(seconds=PROXY_DOWN_S)
-    elif route.sentinels:  # the servers stay, because the Sentinels know them by address
-        script.hit(NEW_ADDRESS, SENTINELS, BRIEF)
-        script.sleep(seconds=HELLO_S)
-        script.converge()
-        script.start(CRASH, "leader")  # a client only needs a Sentinel once it has lost the primary
-        script.converge()
-    elif primary and not primary.apart:
-        raise Impossible(needs="a proxy, or coordinators on separate hosts")
-    else:
-        _move_members(script)
-
-
-def _move_members(script: ScenarioScript) -> None:
-    """Adds steps to the script that give every member a new IP address, the leader last.
-
-    Voters move one at a time, so that a majority stays up. The replicas of a primary move together.
-    """
-    moved: list[str] = []
-    for _ in range(1 if script.context.primary else script.context.servers - 1):
-        followers = "followers" if script.context.primary else "follower"
-        moved.append(script.start(NEW_ADDRESS, f"{followers} except {' and '.join(moved)}" if moved else followers))
-        script.sleep(seconds=PARTITION_SETUP_S)
-        script.stop(moved[-1])
-        script.converge()
-    script.start(NEW_ADDRESS, all_but(*moved))
-    script.converge()
-
-
-def _route(script: ScenarioScript) -> ApplicationRoute:
-    """Returns how the application reaches the cluster. Only for scenarios that test clients."""
-    assert script.context.application is not None
-    return script.context.application
-
-
-def _require_own_host(script: ScenarioScript) -> None:
-    """Raises Impossible if the application has no host of its own, because it is one of the cluster's servers."""
-    if _route(script).behind_service and not _route(script).has_own_host:
-        raise Impossible(needs="an application with a `command`, because faults do not reach your application's pods")
-    if not _route(script).has_own_host:
-        raise Impossible(needs="an application that is not itself one of the servers")
-
-
 # ---- disks and restarts ----------------------------------------------------------------------------------------------
 
 
@@ -859,8 +504,9 @@ def long_partition(script: ScenarioScript) -> None:
 @scenario(Sign.WHOLE_DEADLINE, lasts_long=True, among=Among.SERVERS)
 def gray_failure(script: ScenarioScript) -> None:
     """One server or link is degraded for longer than the failover deadline, while a majority stays healthy."""
-    possible = script.suited(templates.others())  # two servers have no bridge, for example
-    gray = [template for template in templates.others() if _is_gray(template) and template in possible]
+    general = templates.others(script.context.fault_types)
+    possible = script.suited(general)  # two servers have no bridge, for example
+    gray = [template for template in general if _is_gray(template) and template in possible]
     if not (template := next(templates.pool(script.rng, gray, script.context.independent_fault_types), None)):
         raise Impossible(("partition",))
     script.add(_pick_fault(script, template))
@@ -923,7 +569,8 @@ def overlapping_changes(script: ScenarioScript) -> None:
 
 
 @scenario(
-    introduces=tuple(name for name, fault_type in FAULT_TYPES.items() if fault_type.permanent_damage), among=Among.ANY
+    introduces=tuple(name for name, fault_type in CORE_FAULT_TYPES.items() if fault_type.permanent_damage),
+    among=Among.ANY,
 )
 def damaged_data(script: ScenarioScript) -> None:
     """One server's data is lost or corrupted. It is always the same server, so a quorum keeps intact data."""
@@ -936,9 +583,10 @@ def damaged_data(script: ScenarioScript) -> None:
 
 
 def _require_quick_restarts(script: ScenarioScript) -> None:
-    """Raises Impossible on Kubernetes, where a restart takes seconds and cannot be timed."""
-    if script.context.pods:
-        raise Impossible(needs="faster restarts than the kubelet's")
+    """Raises Impossible where a restart takes seconds and cannot be timed."""
+    for environment in script.context.environments:
+        if environment.quick_restarts_need:
+            raise Impossible(needs=environment.quick_restarts_need)
 
 
 def _make_leader(script: ScenarioScript, server: str) -> None:
@@ -960,7 +608,7 @@ def _make_leader(script: ScenarioScript, server: str) -> None:
     script.converge()
 
 
-def _hand_over(script: ScenarioScript, times: int) -> None:
+def hand_over(script: ScenarioScript, times: int) -> None:
     """Asks the leader to step down this many times, waiting for the cluster to converge each time."""
     for _ in range(times):
         request = script.start(STEP_DOWN, "leader")
@@ -1045,3 +693,20 @@ def _is_gray(template: FaultTemplate) -> bool:
     effect = FAULT_TYPES[template.type].effect
     is_partial_partition = effect == "drops" and template.shape != "isolate"
     return template.targets in ONE_SERVER and (is_partial_partition or effect in ("degraded", "disk", "cpu"))
+
+
+# ---- all scenarios by name -------------------------------------------------------------------------------------------
+
+CORE_SCENARIOS = scenarios_in(globals())
+
+
+def scenarios_of(plugins: Collection[str]) -> Mapping[str, Scenario]:
+    """Returns the scenarios of the core and of these plug-ins by name. Their order decides a seed's schedule."""
+    found = CORE_SCENARIOS
+    for added in scenario_sets(plugins):
+        found = inserted(found, added.scenarios, added.scenarios_after)
+    return found
+
+
+SCENARIOS: Mapping[str, Scenario] = NameTable(CORE_SCENARIOS, scenario_owners, scenarios_of)
+"""Every scenario of the core and of the installed plug-ins. A run iterates over `scenarios_of` instead."""

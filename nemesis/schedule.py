@@ -52,10 +52,10 @@ from onethrone.nemesis.fault_types.new_address import LATE_S
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, WHEN_RANGES, FaultSpec
 from onethrone.nemesis.faults import mistakes as fault_mistakes
 from onethrone.nemesis.grudges import FROM_STORE
-from onethrone.nemesis.targets import LEASE_TARGETS, STORE, STORE_LEADER, STORE_TARGETS, ClusterView, hosts_of, role_of
+from onethrone.nemesis.targets import STORE, STORE_LEADER, STORE_TARGETS, TARGETS, ClusterView, hosts_of, role_of
 
 SCHEMA, SCHEMA_WITH_CONDITIONS = 2, 3
-FILE_KEYS = {"warm_up_s": "calm_s", "full_recovery_at_s": "everyone_at_s"}
+FILE_KEYS = {"warm_up_s": "calm_s", "full_recovery_at_s": "everyone_at_s", "time_unit_s": "lease_time_s"}
 """The fields of `Schedule` that have another name in files."""
 _NAMES_OF_SCHEMA_1 = {"core_at_s": "majority_at_s", "all_at_s": "everyone_at_s"}
 
@@ -64,7 +64,7 @@ BYTES_MAX = 16 << 20
 
 SERVERS_MIN, SERVERS_MAX = 3, 99
 NO_QUORUM_MIN = 2
-"""The minimum number of hosts where no quorum is needed: candidates for a lease, or a primary with replicas."""
+"""The minimum number of hosts where no quorum is needed: a primary and one replica, for example."""
 DURATION_MAX_S = ENDLESS_S
 """Maximum of a schedule's `duration_s` and of a plan's `limit_s`."""
 
@@ -110,8 +110,8 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The total time limit, including waits. The fault phase ends early to meet it. With 0, every fault runs."""
     waited_s: dict[str, float] = {}
     """How long each wait took in the run that saved this schedule, by `TimelineEntry.wait`."""
-    lease_time_s: float = 0.0
-    """The lease duration that the times assume (`for_lease`). With 1, times are in leases. With 0, they are fixed."""
+    time_unit_s: float = 0.0
+    """The timeout that the times assume (`in_units_of`). With 1, times are in timeouts. With 0, they are fixed."""
 
     @classmethod
     def in_sequence(
@@ -126,7 +126,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         lead_in_s: float = 0.0,
         seed: int = 0,
         until: str = "",
-        lease_time_s: float = 0.0,
+        time_unit_s: float = 0.0,
     ) -> Schedule:
         """Builds a schedule in which these faults run one after another. Times are rounded to milliseconds.
 
@@ -140,7 +140,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             lead_in_s: Seconds from the end of the warm-up to the first fault's turn.
             seed: The schedule's `seed`.
             until: Its `until`.
-            lease_time_s: Its `lease_time_s`.
+            time_unit_s: Its `time_unit_s`.
 
         >>> kill, pause = FaultSpec("f1", "kill", 0.0, 1.0, "leader"), FaultSpec("f2", "pause", 0.5, 3.0, "leader")
         >>> schedule = Schedule.in_sequence(
@@ -162,7 +162,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             full_recovery_at_s=round(turn_s + majority_recovery_s, 3),
             faults=tuple(timed),
             until=until,
-            lease_time_s=lease_time_s,
+            time_unit_s=time_unit_s,
         )
 
     @classmethod
@@ -229,16 +229,16 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         )
         return self._possible(ids - lost) if lost else ids
 
-    def for_lease(self, lease_s: float) -> Schedule:
-        """Returns the schedule with its times scaled from `lease_time_s` to `lease_s`. Unchanged if either is 0."""
-        if not lease_s or self.lease_time_s in (0, lease_s):
+    def in_units_of(self, unit_s: float) -> Schedule:
+        """Returns the schedule with its times scaled from `time_unit_s` to `unit_s`. Unchanged if either is 0."""
+        if not unit_s or self.time_unit_s in (0, unit_s):
             return self
-        return msgspec.structs.replace(self._scaled(lease_s / self.lease_time_s), lease_time_s=lease_s)
+        return msgspec.structs.replace(self._scaled(unit_s / self.time_unit_s), time_unit_s=unit_s)
 
     def stretched(self, scale: float) -> Schedule:
         """Returns the schedule with all times and time parameters multiplied by `scale`, for different timeouts."""
         faults = tuple(with_scaled_params(fault, scale) for fault in self.faults)
-        schedule = msgspec.structs.replace(self, faults=faults, lease_time_s=round(self.lease_time_s * scale, 9))
+        schedule = msgspec.structs.replace(self, faults=faults, time_unit_s=round(self.time_unit_s * scale, 9))
         return schedule._scaled(scale)
 
     def _scaled(self, scale: float) -> Schedule:
@@ -253,11 +253,11 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         )
 
     def missing_roles(
-        self, stores: int, candidates: int, coordinators: int = 0, are_store: bool = True
+        self, stores: int, contenders: int, coordinators: int = 0, are_store: bool = True
     ) -> list[Mistake]:
         """Returns a mistake for each target or shape that needs a role that the run does not have.
 
-        The arguments are the numbers of lock service servers, candidates and coordinators. `are_store` is False if the
+        The arguments are the numbers of lock service servers, contenders and coordinators. `are_store` is False if the
         coordinators are Sentinels, which have no leader.
         """
         found = []
@@ -269,13 +269,12 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
                         "use sentinel or a host name"
                     )
                     found.append(Mistake(fault.id, key, message))
-                elif not candidates and word in LEASE_TARGETS:
-                    message = f"{word} only applies to candidates that compete for a lease, and this system has none"
-                    found.append(Mistake(fault.id, key, message))
-                elif not (candidates or coordinators) and (word == FROM_STORE or word in STORE_TARGETS):
+                elif not contenders and word in TARGETS and (why := TARGETS[word].needs_contenders):
+                    found.append(Mistake(fault.id, key, f"{word} {why}"))
+                elif not (contenders or coordinators) and (word == FROM_STORE or word in STORE_TARGETS):
                     message = f"{word} needs a lock service, a DCS or Sentinels, and this run has none"
                     found.append(Mistake(fault.id, key, message))
-                elif candidates and not stores and (word == FROM_STORE or role_of(word) == STORE):
+                elif contenders and not stores and (word == FROM_STORE or role_of(word) == STORE):
                     found.append(
                         Mistake(fault.id, key, f"{word} needs a lock service, and these candidates do not use one")
                     )
@@ -365,8 +364,8 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         if self.conditional:
             head["schema"] = SCHEMA_WITH_CONDITIONS
             head |= {name: getattr(self, name) for name in ("until", "limit_s") if getattr(self, name)}
-        if self.lease_time_s:
-            head["lease_time_s"] = self.lease_time_s
+        if self.time_unit_s:
+            head[FILE_KEYS["time_unit_s"]] = self.time_unit_s
         waits = f',\n "waited_s": {json.dumps(self.waited_s)}' if self.conditional and self.waited_s else ""
         faults = ",\n".join(f"  {msgspec.json.encode(fault).decode()}" for fault in self.faults)
         return f'{json.dumps(head)[:-1]},\n "faults": [\n{faults}\n ]{waits}}}\n'
@@ -491,7 +490,7 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
 def mistakes(schedule: Schedule) -> Iterator[Mistake]:
     """Yields the schedule's validation errors, assuming that each fault is valid on its own."""
     ranges = [("seed", schedule.seed, 0, SEED_MAX), ("servers", schedule.servers, NO_QUORUM_MIN, SERVERS_MAX)]
-    lengths_s = {key: getattr(schedule, key) for key in ("lease_time_s", "duration_s", "limit_s")}
+    lengths_s = {FILE_KEYS.get(key, key): getattr(schedule, key) for key in ("time_unit_s", "duration_s", "limit_s")}
     lengths_s |= {f"waited_s: {name!r}": waited_s for name, waited_s in schedule.waited_s.items()}
     for key, number, least, most in ranges + [(key, s, 0, int(DURATION_MAX_S)) for key, s in lengths_s.items()]:
         if not least <= number <= most:

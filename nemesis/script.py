@@ -1,4 +1,4 @@
-"""The small language in which scenarios are written (`nemesis.scenarios`, `plugins.leases.nemesis.lease_scenarios`).
+"""The small language in which scenarios are written (`nemesis.scenarios`).
 
 A scenario is a function that calls a `ScenarioScript` to start faults, sleep, wait, and stop faults. These calls affect
 no server. They only write the lines of a schedule, so whatever a scenario finds can be repeated, shrunk and packed like
@@ -6,8 +6,7 @@ any other schedule.
 
 The rules:
 
-1.  Times are in *timeouts*: multiples of the time that the cluster takes to detect that its leader is gone. In a
-    lease test, a timeout is one lease.
+1.  Times are in *timeouts*: multiples of the time that the cluster takes to detect that its leader is gone.
 2.  Faults target roles. `start` returns a reference to the servers that the fault picks, for use in later targets.
 3.  A step lists suitable fault types, best first. If the run has none of them, the scenario is `Impossible`.
 4.  A step that waits for an event delays all later steps. If the system does not report that event, the step runs at
@@ -26,11 +25,13 @@ Example: the leader is isolated until it is replaced, and then killed.
 
 from __future__ import annotations
 
+import enum
 import itertools
 import random
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -41,9 +42,7 @@ from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultT
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES, MemberRounds, MembershipOptions
 from onethrone.nemesis.schedule import with_scaled_params
-from onethrone.nemesis.targets import REPORTER
-from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, KILLS_MAX, PodTraits
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.nemesis.targets import REPORTER, ClusterView
 
 CRASH = ("kill", "host-kill", "power-cut", "stop")
 PARTITION = ("refuse", "partition")
@@ -51,9 +50,6 @@ PARTITION = ("refuse", "partition")
 DELAY, LOAD, QUIET = ("delay",), ("load",), ("isolate-clients",)
 SUPPORTING = ("refuse", *LOAD, *QUIET)
 """Fault types that scenarios use in addition to the defaults to set up a situation. Never picked at random."""
-LOSE_REPLIES, NEW_ADDRESS = ("lose-replies",), ("new-address",)
-AGAINST_CLIENTS = LOSE_REPLIES + NEW_ADDRESS
-"""More such fault types, for a run with an application."""
 
 LOOKING, VOTED, ELECTED = "looking", "vote granted", "elected"
 _WITHOUT_EVENT = {LOOKING: (0.7, "follower"), ELECTED: (1.2, "elected")}
@@ -61,8 +57,6 @@ _WITHOUT_EVENT = {LOOKING: (0.7, "follower"), ELECTED: (1.2, "elected")}
 
 GAP, DETECTED = 1 / 3, 1.2
 """The minimum gap between two scenarios, and the time by which a failure is certainly detected, in timeouts."""
-WITHIN_LEASE, OUTLASTS_LEASE = 0.3, 1.5
-"""The lengths of a fault that a lease should survive, and of a fault during which it certainly expires, in leases."""
 EVENT_WITHIN = 3
 """How many timeouts to wait for an event, in addition to the time that a server takes to start."""
 TIMEOUT_MIN_S = 0.4
@@ -70,6 +64,18 @@ TIMEOUT_MIN_S = 0.4
 STEP_S = 0.002
 """Seconds between two steps that follow each other at once, which keep them in order."""
 SETTLE_S = 2.0
+
+R = TypeVar("R")
+
+
+class Among(enum.Flag):
+    """The types of cluster: voting servers, a primary with replicas, or a kind of election that a plug-in adds."""
+
+    VOTERS = enum.auto()
+    REPLICAS = enum.auto()
+    OTHER = enum.auto()
+    SERVERS = VOTERS | REPLICAS
+    ANY = SERVERS | OTHER
 
 
 class Primary(NamedTuple):
@@ -98,29 +104,42 @@ class Primary(NamedTuple):
         return 0 if self.are_members else self.coordinators
 
 
-class ApplicationRoute(NamedTuple):
-    """Describes how the user's application reaches the cluster.
+class RunEnvironment:
+    """Something around the cluster, such as a platform or a client, that changes which faults suit a run.
 
-    Attributes:
-        has_own_host: False if the requests go straight to a member, so that no fault can come between the two.
-        proxies: The hosts of the proxies that the application is known to connect to, or else of all proxies.
-        sentinels: The hosts of the coordinators that clients ask for the primary, in the order of their seed lists.
-        first_member: The member that comes first in a seed list.
-        behind_service: Whether an application runs in the user's own pods, which no partition separates from a member.
+    A plug-in adds a subclass to `Context.environments`. The defaults change nothing. Scenarios are given by name, and
+    those that are impossible are skipped.
     """
 
-    has_own_host: bool = True
-    proxies: tuple[str, ...] = ()
-    sentinels: tuple[str, ...] = ()
-    first_member: str = "n1"
-    behind_service: bool = False
+    basic: tuple[str, ...] = ()
+    """Scenarios that move to the front of the first pass."""
+    after_basic: tuple[str, ...] = ()
+    """The scenarios that follow `basic` in a run that has only its opening."""
+    quick_restarts_need = ""
+    """If restarts are too slow to be timed, what the scenarios that time them would need."""
+
+    def opening(self, context: Context) -> Sequence[str]:
+        """Returns scenarios to run before the first pass. In a run that has only its opening, they replace `basic`."""
+        return ()
+
+    def allows(self, fault_type: str, target: str) -> bool:
+        """Returns False if this fault type must not be generated for this target."""
+        return True
+
+    def substitute(self, fault: FaultSpec, script: ScenarioScript) -> FaultSpec:
+        """Returns the fault to use in place of one that a scenario is adding to `script`."""
+        return fault
+
+    def permanent_faults(self, context: Context, chosen: list[FaultTemplate]) -> list[FaultTemplate]:
+        """Returns the faults for majority recovery, given the generator's choice. The first hits the leader."""
+        return chosen
 
 
 class Context(NamedTuple):
     """What the schedule generator knows about the cluster. Times are in seconds.
 
     Attributes:
-        servers: The number of voters, of a primary and its replicas, or of all hosts of a lease test.
+        servers: The number of voters, or of a primary and its replicas, plus any contenders.
         fault_types: The fault types to pick from.
         supporting: Additional fault types that scenarios may use by name.
         events: The events that the system reports.
@@ -132,9 +151,10 @@ class Context(NamedTuple):
         changes: Which membership changes are possible.
         max_down: The maximum number of servers that may be broken at once (`nemesis.limits`).
         primary: How failover works, or None if the servers vote.
-        application: How the user's application reaches the cluster, or None if the run has no application.
-        lease: The lock service and the candidates, or None if this is no lease test.
-        pods: What is known about the members' pods, or None if the run is not on Kubernetes.
+        plugins: The plug-ins whose scenarios take part.
+        environments: What plug-ins have added around the cluster.
+        overrides: For another kind of election, instances of subclasses of `ScriptRules`, `scenarios.RandomFaults`,
+            `pairs.PairRules` and `generator.RoundRules`. Each replaces its base class.
     """
 
     servers: int
@@ -149,14 +169,26 @@ class Context(NamedTuple):
     changes: MembershipOptions = MembershipOptions()
     max_down: int | None = None
     primary: Primary | None = None
-    application: ApplicationRoute | None = None
-    lease: LeaseRoles | None = None
-    pods: PodTraits | None = None
+    plugins: tuple[str, ...] = ()
+    environments: tuple[RunEnvironment, ...] = ()
+    overrides: tuple[object, ...] = ()
 
-    @classmethod
-    def of_lease(cls, roles: LeaseRoles, lease_s: float) -> Context:
-        """Returns the context of a lease test whose lease lasts `lease_s` seconds."""
-        return cls(roles.stores + roles.candidates, roles.fault_types, detect_s=lease_s, lease=roles)
+    def within(self, plugin: str, environment: RunEnvironment) -> Context:
+        """Returns a copy with a plug-in's scenarios and its environment, which replaces any of the same class."""
+        others = [each for each in self.environments if type(each) is not type(environment)]
+        return self._replace(plugins=(*self.plugins, plugin), environments=(*others, environment))
+
+    def find(self, wanted: type[R]) -> R | None:
+        """Returns the environment or the override of this class, or None."""
+        return next((each for each in (*self.environments, *self.overrides) if isinstance(each, wanted)), None)
+
+    def rules(self, default: type[R]) -> R:
+        """Returns the override of a class of rules, or else an instance of the class itself."""
+        return self.find(default) or default()
+
+    def allows(self, fault_type: str, target: str) -> bool:
+        """Returns False if an environment forbids this fault type on this target."""
+        return all(environment.allows(fault_type, target) for environment in self.environments)
 
     @property
     def timeout_s(self) -> float:
@@ -179,6 +211,44 @@ class Impossible(Exception):
         self.fault_types = fault_types
 
 
+class ScriptRules:
+    """Decides which faults suit which hosts. These defaults are for servers that all support the same fault types."""
+
+    def cluster_type(self, context: Context) -> Among:
+        """Returns the type of cluster, which decides the scenarios that apply."""
+        return Among.REPLICAS if context.primary else Among.VOTERS
+
+    def roles(self, context: Context) -> ClusterView:
+        """Returns made-up hosts by role, on which a scenario can be checked against `max_down`."""
+        coordinators = tuple(f"d{index + 1}" for index in range(context.primary.apart if context.primary else 0))
+        servers = tuple(f"n{index + 1}" for index in range(context.servers))
+        return ClusterView(servers, services=coordinators, coordinators=coordinators)
+
+    def supports(self, context: Context, fault_type: str, target: str) -> bool:
+        """Returns True if the run has this fault type for all hosts that `target` could select."""
+        return fault_type in context.fault_types or fault_type in context.supporting
+
+    def adapted(self, context: Context, usual: list[FaultTemplate]) -> list[FaultTemplate]:
+        """Returns the templates, adapted to the roles of the hosts."""
+        return templates.with_coordinators(usual, context.servers, context.primary.apart) if context.primary else usual
+
+    def general_faults(self, context: Context) -> list[FaultTemplate]:
+        """Returns the templates for `ScenarioScript.others`, before they are adapted."""
+        return templates.others(context.fault_types)
+
+    def data_faults(self, context: Context) -> list[FaultTemplate]:
+        """Returns the templates that damage a server's data, with their final targets."""
+        return templates.permanent_damage_templates(context.fault_types)
+
+    def dns_rounds(self, context: Context, rng: random.Random) -> DnsRounds:
+        """Returns the generator of DNS faults and their partner faults."""
+
+        def allows(fault_type: str, target: str) -> bool:
+            return fault_type in context.fault_types
+
+        return DnsRounds(rng, dns_rounds.SERVERS, allows, context.detect_s, context.settle_s, context.answers)
+
+
 class ScenarioScript:
     """Records the steps of scenarios as faults. One script writes all scenarios of a schedule, one at a time.
 
@@ -193,9 +263,11 @@ class ScenarioScript:
         self.minority = (context.servers - 1) // 2
         self._swarm = swarm
         self.members = MemberRounds(rng, context.fault_types, context.servers, context.changes, context.detect_s)
-        self.names = _dns_rounds(rng, context)
+        self._rules = context.rules(ScriptRules)
+        self.names = self._rules.dns_rounds(context, rng)
         self._ids = (f"s{number}" for number in itertools.count(1))
-        self._kills = 0
+        self.requested: Counter[str] = Counter()
+        """How many faults of each type all scenarios have asked for so far."""
         self.begin()
 
     # The pools are built at first use, because most scripts only find out whether one scenario is possible.
@@ -203,38 +275,33 @@ class ScenarioScript:
     @cached_property
     def deposing(self) -> Iterator[FaultTemplate]:
         """An endless random stream of faults that depose the leader."""
-        return templates.pool(self.rng, self.suited(templates.deposing()), self.context.independent_fault_types)
+        return templates.pool(
+            self.rng, self.suited(templates.deposing(self.context.fault_types)), self.context.independent_fault_types
+        )
 
     @cached_property
     def others(self) -> Iterator[FaultTemplate]:
-        """An endless random stream of general-purpose fault templates, plus leader-deposing ones in a lease test."""
-        others = templates.others()
-        if self.context.lease:  # its random faults come one at a time, from a single pool
-            others = templates.deposing() + others
+        """An endless random stream of general-purpose fault templates."""
+        others = self._rules.general_faults(self.context)
         return templates.pool(self.rng, self.suited(others), self._swarm or self.context.independent_fault_types)
 
     @cached_property
     def separating(self) -> Iterator[FaultTemplate]:
         """An endless random stream of faults that take a server out of the cluster."""
-        return templates.pool(self.rng, templates.permanent(), self.context.independent_fault_types)
+        return templates.pool(
+            self.rng, templates.permanent(self.context.fault_types), self.context.independent_fault_types
+        )
 
     @cached_property
     def damaging(self) -> Iterator[FaultTemplate]:
         """An endless random stream of faults that damage a server's data."""
-        damaging = templates.permanent_damage_templates()
-        if self.context.lease:
-            damaging = self.context.lease.adapted_data_faults(damaging)
+        damaging = self._rules.data_faults(self.context)
         return templates.pool(self.rng, damaging, self.context.independent_fault_types)
 
     def suited(self, usual: list[FaultTemplate]) -> list[FaultTemplate]:
-        """Returns the templates, adapted to the hosts of a lease test, or to the coordinators of a primary."""
-        if self.context.lease:
-            return self.context.lease.adapted(usual)
-        if primary := self.context.primary:
-            usual = templates.with_coordinators(usual, self.context.servers, primary.apart)
-        if pods := self.context.pods:
-            usual = [template for template in usual if pods.allows(template.type, template.targets)]
-        return usual
+        """Returns the templates, adapted to the roles of the hosts, without those that an environment forbids."""
+        adapted = self._rules.adapted(self.context, usual)
+        return [template for template in adapted if self.context.allows(template.type, template.targets)]
 
     def begin(self) -> None:
         """Begins a scenario, at time 0."""
@@ -247,19 +314,9 @@ class ScenarioScript:
         return sorted(self._faults.values(), key=lambda fault: fault.at_s)
 
     def available(self, fault_types: Iterable[str], target: str = "") -> list[str]:
-        """Returns the given fault types that this run may use, in the same order.
-
-        In a lease test, that depends on `target`. Unless it names one role, all hosts must support the fault type.
-        """
-        if lease := self.context.lease:
-            return [fault_type for fault_type in fault_types if lease.allows(fault_type, target)]
-        if pods := self.context.pods:
-            fault_types = [fault_type for fault_type in fault_types if pods.allows(fault_type, target)]
-        return [
-            fault_type
-            for fault_type in fault_types
-            if fault_type in self.context.fault_types or fault_type in self.context.supporting
-        ]
+        """Returns the given fault types that this run may use on `target`, in the same order."""
+        supported = [name for name in fault_types if self._rules.supports(self.context, name, target)]
+        return [name for name in supported if self.context.allows(name, target)]
 
     def any_of(self, *fault_types: str) -> list[str]:
         """Returns the fault types in random order, for a step that has no preference among them."""
@@ -310,8 +367,9 @@ class ScenarioScript:
 
     def add(self, fault: FaultSpec) -> str:
         """Adds a fault whose `at_s` counts from now, and returns its reference. With a duration, it stops by itself."""
-        if self.context.pods:
-            fault = self._avoid_back_off(fault)
+        self.requested[fault.type] += 1
+        for environment in self.context.environments:
+            fault = environment.substitute(fault, self)
         name, at_s = fault.id or next(self._ids), round(self._now_s + fault.at_s, 3)
         self._faults[f"@{name}"] = replace(fault, id=name, at_s=at_s, after=self._step())
         return f"@{name}"
@@ -332,34 +390,11 @@ class ScenarioScript:
         self.sleep(GAP)
         self._condition = CONVERGED
 
-    def _avoid_back_off(self, fault: FaultSpec) -> FaultSpec:
-        """Counts the kills and stops on Kubernetes, and turns those after `KILLS_MAX` into pod deletions or pauses.
-
-        The run would otherwise spend its time in CrashLoopBackOff. A new pod starts without any back-off.
-        """
-        if fault.type not in CRASH:
-            return fault
-        self._kills += 1
-        substitutes = [name for name in (DELETE_POD, "pause") if name in self.context.fault_types]
-        return replace(fault, type=substitutes[0]) if substitutes and self._kills > KILLS_MAX else fault
-
     def _step(self) -> str:
         """Advances the clock by one step, and returns and clears the pending condition ("converged" or "")."""
         condition, self._condition = self._condition, ""
         self._now_s += STEP_S
         return condition
-
-
-def _dns_rounds(rng: random.Random, context: Context) -> DnsRounds:
-    """Returns the generator of DNS faults and their partner faults for this type of cluster."""
-    detect_s, answers = context.detect_s, context.answers
-    if (lease := context.lease) is None:
-        return DnsRounds(
-            rng, dns_rounds.SERVERS, lambda name, _: name in context.fault_types, detect_s, context.settle_s, answers
-        )
-    # Without a lock service, the candidates look up each other's names.
-    pairings = [pairing if lease.stores else pairing._replace(params={}) for pairing in dns_rounds.LEASES]
-    return DnsRounds(rng, pairings, lease.allows, detect_s, OUTLASTS_LEASE * detect_s, answers)
 
 
 def several(count: int, target: str) -> str:

@@ -30,6 +30,8 @@ import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from onethrone.nemesis.extensions import group_words
+
 HOST_PREFIX = "host:"
 _PLAIN_HOST = re.compile(r"n[0-9]{1,2}")
 _REFERENCE = re.compile(r"@([A-Za-z0-9_]{1,64})(?:\.([1-9][0-9]?))?")
@@ -41,11 +43,8 @@ _ONE_OF = {
     "majority-without-leader": "follower",
     "minority": "voter",
     "all": "random",
-    "candidates": "waiting",
     "store": "voter",
     "sentinels": "sentinel",
-    "application": "application",
-    "proxies": "proxies",
 }
 """For each word that means several servers, a word for one of them, or the same word if there is none."""
 
@@ -128,7 +127,8 @@ def reference_of(name: str) -> FaultReference | None:
 
 def one_each(terms: Sequence[Term]) -> bool:
     """Returns True if none of the terms is a role that selects several servers, such as "followers"."""
-    return not any(term.name in _ONE_OF for term in terms)
+    groups = _ONE_OF | group_words()
+    return not any(term.name in groups for term in terms)
 
 
 class Heirs:
@@ -187,7 +187,7 @@ class Heirs:
         terms = self._left_out[reference.fault]
         if reference.position:
             only = terms[min(reference.position, len(terms)) - 1]
-            terms = [only._replace(name=_ONE_OF.get(only.name, only.name))]
+            terms = [only._replace(name=(_ONE_OF | group_words()).get(only.name, only.name))]
         if term.preferred:
             first = terms[0]
             return [term._replace(preferred=first.name if reference_of(first.name) else first.preferred)]

@@ -12,14 +12,13 @@ The rules:
     says so. A fault is never silently redirected.
 3.  Servers that stay broken until full recovery (`ClusterView.broken`) are never picked again.
 4.  Protected servers (`ClusterView.protected`) are never picked. A target that means one of them selects no server.
-5.  With a lease, targets about a leader select candidates (`WITH_A_LEASE`), and targets about a quorum select servers
-    of the lock service. `role_of` says which.
+5.  If some hosts compete for leadership through the other servers (`ClusterView.contenders`), targets about a leader
+    select those hosts, and targets about a quorum select the other servers. `role_of` says which.
 6.  Targets may also be a list, with host names and references to earlier faults (`nemesis.target_lists`). Host names
     and references never fall back, and can select broken servers.
 7.  A role selects among the current members. Only `spare`, `removed`, host names and references reach other hosts.
 8.  If coordinators replace a primary, targets about a quorum select coordinators. Any other supporting service can be
-    selected only by name, or as `application` or `proxies`. With a lease, targets about a quorum still select the lock
-    service's own servers, and only `sentinel` and `sentinels` select its coordinators.
+    selected only by name, or by a plug-in's word (`TargetWords`).
 
 Example: n3 leads, and n1 led before it:
 
@@ -31,20 +30,25 @@ Example: n3 leads, and n1 led before it:
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 
+from onethrone.declarations.scenarios import ScenarioNames
+from onethrone.extension import ExtensionPoint
 from onethrone.nemesis import target_lists
+from onethrone.nemesis.extensions import NameTable, inserted, target_owners
 
 
 class ClusterView(msgspec.Struct, frozen=True):
     """What the controller knows about the cluster when a fault starts.
 
+    A plug-in with its own kind of election subclasses it, and overrides the members from `contenders` to `led_by`.
+
     Attributes:
         servers: The members' hosts, in the order of their server ids, including any that is joining.
-        leader: The established leader, of the latest epoch if there are two. With a lease, the lock service's leader.
+        leader: The established leader, of the latest epoch if there are two.
         elected: The server that most recently won an election, established or not.
         previous_leaders: The earlier established leaders, the most recent first.
         observers: The members that never count toward a majority.
@@ -54,16 +58,12 @@ class ClusterView(msgspec.Struct, frozen=True):
         by_age: All servers, the least recently started or stopped first.
         reporter: The server that reported the event that the fault waited for.
         absent: The servers that are not known to be serving under an established leader. Only the limits use this.
-        candidates: The servers that compete for a lease. The other servers are then the lock service.
-        working: The candidates that are working as leader now, the most recent to start first.
-        worked: Like `working`, but including the candidates that have stopped.
-        waiting: The other candidates that are running and not paused, the longest waiting first.
         aimed: The targets of each fault that has started, by fault id.
         spares: The hosts that have never been members.
         removed: The former members, the most recently removed first.
         services: The hosts of supporting services, except those that have finished their job.
-        applications: The services that make up the applications under test. An isolated server loses them, too.
-        proxies: The services between the applications and the members. An isolated server loses them as well.
+        clients: The services that use the cluster, and are tested with it. An isolated server loses them, too.
+        proxies: The services between the clients and the members. An isolated server loses them as well.
         coordinators: The services or members that decide the failover of a primary.
         leading_coordinator: The leader of the coordinators, if they are a DCS.
     """
@@ -79,23 +79,47 @@ class ClusterView(msgspec.Struct, frozen=True):
     by_age: tuple[str, ...] = ()
     reporter: str | None = None
     absent: frozenset[str] = frozenset()
-    candidates: tuple[str, ...] = ()
-    working: tuple[str, ...] = ()
-    worked: tuple[str, ...] = ()
-    waiting: tuple[str, ...] = ()
     aimed: Mapping[str, tuple[str, ...]] = {}
     spares: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
-    applications: tuple[str, ...] = ()
+    clients: tuple[str, ...] = ()
     coordinators: tuple[str, ...] = ()
     leading_coordinator: str | None = None
     proxies: tuple[str, ...] = ()
 
     @property
+    def contenders(self) -> tuple[str, ...]:
+        """The `servers` that do not vote, but compete for leadership through the others. Usually there are none."""
+        return ()
+
+    @property
+    def tested_leader(self) -> str | None:
+        """The leader whose election is under test: a contender if there are any, and otherwise `leader`."""
+        return self.leader
+
+    @property
+    def groups(self) -> dict[str, set[str]]:
+        """The hosts of each target word that selects a whole role."""
+        servers = set(self.servers)
+        return {"all": servers, STORE: set(self.voting_coordinators) or servers, "followers": servers - {self.leader}}
+
+    def alias(self, word: str) -> str:
+        """Returns the target word that `word` stands for in this cluster, which is usually the same word."""
+        return word
+
+    def chooser(self, word: str) -> Chooser:
+        """Returns the function that picks the hosts for a target word."""
+        return TARGETS[word].choose
+
+    def led_by(self, hosts: Sequence[str]) -> ClusterView:
+        """Returns a copy in which the first suitable one of `hosts` leads, to try out faults before a run."""
+        return msgspec.structs.replace(self, leader=next(iter(hosts), None))
+
+    @property
     def voting_coordinators(self) -> tuple[str, ...]:
-        """The coordinators that targets such as "majority" pick from. Empty in a lease test, which has lock servers."""
-        return () if self.candidates else self.coordinators
+        """The coordinators that targets such as "majority" pick from. Empty if there are contenders."""
+        return () if self.contenders else self.coordinators
 
     @property
     def store_leader(self) -> str | None:
@@ -109,19 +133,14 @@ class ClusterView(msgspec.Struct, frozen=True):
 
     @property
     def dependents(self) -> tuple[str, ...]:
-        """The hosts that depend on the others: the candidates, or else the members if there are supporting services."""
-        return self.candidates or (self.servers if self.services else ())
-
-    @property
-    def holder(self) -> str | None:
-        """The presumed lease holder: the working candidate that started most recently. None if none is working."""
-        return next(iter(self.working), None)
+        """The hosts that depend on the others: the contenders, or else the members if there are supporting services."""
+        return self.contenders or (self.servers if self.services else ())
 
     @property
     def voters(self) -> tuple[str, ...]:
-        """The hosts that vote: the coordinators if any, or else the members except observers and candidates."""
+        """The hosts that vote: the coordinators if any, or else the members except observers and contenders."""
         return self.voting_coordinators or tuple(
-            server for server in self.servers if server not in self.observers and server not in self.candidates
+            server for server in self.servers if server not in self.observers and server not in self.contenders
         )
 
     @property
@@ -132,28 +151,51 @@ class ClusterView(msgspec.Struct, frozen=True):
 
 REPORTER = "reporter"
 NO_MEMBERS = SPARE, REMOVED = "spare", "removed"
-WORKING, WAITING, STORE, STORE_LEADER = "working", "waiting", "store", "store-leader"
-CANDIDATE = "candidate"
-SENTINEL, SENTINELS = "sentinel", "sentinels"
-APPLICATION_TARGETS = APPLICATION, PROXIES = "application", "proxies"
-"""The targets that mean nothing without an application."""
-LEASE_TARGETS = (WORKING, WAITING, "candidates")
-"""The targets that mean nothing without a lease."""
-STORE_TARGETS = (STORE, STORE_LEADER, SENTINEL, SENTINELS)
+STORE, STORE_LEADER = "store", "store-leader"
+CONTENDER = "contender"
+ONE_COORDINATOR, ALL_COORDINATORS = "sentinel", "sentinels"
+STORE_TARGETS = (STORE, STORE_LEADER, ONE_COORDINATOR, ALL_COORDINATORS)
 """The targets that need a lock service or coordinators."""
 _WITH_MEMBERS = ("majority-with-leader", "majority-without-leader")
 """The targets that select members as well as coordinators."""
-_ANY_ONE = ("follower", WAITING, "voter", SENTINEL, "observer", "random")
-"""Targets that mean any one server of a role."""
-_VIEW_FIELDS = {
-    "leader": "leader",
-    "majority-with-leader": "leader",
-    "elected": "elected",
-    REPORTER: "reporter",
-    WORKING: "holder",
-    STORE_LEADER: "store_leader",
-}
-"""Targets that mean one specific server, and the field of the view that says which."""
+
+Choice = tuple[Sequence[str], str]
+"""The chosen hosts, and why the choice had to fall back, or ""."""
+Chooser = Callable[[ClusterView, Sequence[str], random.Random], Choice]
+"""Picks hosts from those that a fault may hit. The first line of its docstring describes the target in the docs."""
+
+
+class TargetWord(NamedTuple):
+    """The meaning of a word such as "leader".
+
+    Attributes:
+        choose: Picks the hosts.
+        role: The group that it selects if the cluster has two: `CONTENDER`, `STORE`, or "" for any.
+        means: If the word means one specific host, returns that host. The target never falls back from a protected one.
+        is_any_one: Whether it means any one host of a role, so that `preferring` can narrow the choice.
+        is_whole_role: Whether it means the same servers with any leader.
+        service_hosts: If the word selects supporting services instead of servers, returns them.
+        is_clients: Whether those services are the clients under test.
+        needs_contenders: If the word is a mistake in a run without contenders, the message that follows the word.
+    """
+
+    choose: Chooser
+    role: str = ""
+    means: Callable[[ClusterView], str | None] | None = None
+    is_any_one: bool = False
+    is_whole_role: bool = False
+    service_hosts: Callable[[ClusterView], Sequence[str]] | None = None
+    is_clients: bool = False
+    needs_contenders: str = ""
+
+
+class TargetWords:
+    """The part of a plug-in's `nemesis.scenario.ScenarioSet` that adds target words."""
+
+    targets: Mapping[str, TargetWord] = {}
+    """The meaning of each word that the plug-in declares."""
+    targets_after = ""
+    """The word after which lists show them. Default: at the end."""
 
 
 class Targets(NamedTuple):
@@ -174,17 +216,16 @@ def pick(target: str, view: ClusterView, rng: random.Random) -> Targets:
         return Targets((), "")
     if target not in TARGETS:
         return _pick_list(target, view, rng)
-    if view.candidates:
-        target = ALIASES.get(target, target)
-    if target in _VIEW_FIELDS and (server_meant := getattr(view, _VIEW_FIELDS[target])) in view.protected:
+    target = view.alias(target)
+    word = TARGETS[target]
+    if word.means and (server_meant := word.means(view)) in view.protected:
         return Targets((), f"{target} ({server_meant}, which is protected by `never`)")
     candidates = [server for server in hosts_of(target, view) if server not in view.broken | view.protected]
-    if not candidates and target in APPLICATION_TARGETS:
+    if not candidates and word.service_hosts:
         return Targets((), f"{target} (no such service, or it has a permanent fault or is protected by `never`)")
     if not candidates:
         return Targets((), f"{target} (every server has a permanent fault or is protected by `never`)")
-    choose = WITH_A_LEASE.get(target, TARGETS[target]) if view.candidates else TARGETS[target]
-    hosts, fallback = choose(view, candidates, rng)
+    hosts, fallback = view.chooser(target)(view, candidates, rng)
     order = {server: index for index, server in enumerate((*view.servers, *candidates))}
     return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{target} ({fallback})" if fallback else target)
 
@@ -201,8 +242,10 @@ def syntax_problem(targets: str) -> str | None:
             )
         if name == REPORTER:
             return f"{REPORTER} cannot be combined with other targets"
-    if any(term.preferred and term.name not in _ANY_ONE for term in target_lists.parse(targets)):
-        return f"`preferring` only works with these targets: {', '.join(_ANY_ONE)}"
+    narrowed = [term.name for term in target_lists.parse(targets) if term.preferred]
+    if not all(name in TARGETS and TARGETS[name].is_any_one for name in narrowed):
+        suitable = [name for name, word in TARGETS.items() if word.is_any_one]
+        return f"`preferring` only works with these targets: {', '.join(suitable)}"
     return None
 
 
@@ -226,8 +269,8 @@ def _pick_list(targets: str, view: ClusterView, rng: random.Random) -> Targets:
 def _preferred(term: target_lists.Term, view: ClusterView, excluded: set[str], rng: random.Random) -> set[str]:
     """Returns the servers after a term's `preferring` that have the term's role and are not excluded or broken."""
     unfit = excluded | view.broken
-    if term.name in ("follower", WAITING):
-        unfit |= {str(view.holder if view.candidates else view.leader)}
+    if role_of(term.name) == CONTENDER:
+        unfit |= {str(view.tested_leader)}
     role = {"voter": view.voters, "observer": view.observers}.get(term.name, hosts_of(term.name, view))
     return set(_pick_name(term.preferred, view, set(), rng).hosts).intersection(role) - unfit
 
@@ -237,8 +280,8 @@ def _pick_name(name: str, view: ClusterView, excluded: set[str], rng: random.Ran
     if name not in TARGETS:
         hosts = tuple(host for host in _named(name, view) if host not in excluded and host not in view.protected)
         return Targets(hosts, name if hosts else f"{name} (no such server, or it is excluded or protected)")
-    field = _VIEW_FIELDS.get(ALIASES.get(name, name) if view.candidates else name)
-    is_meant = field and target_lists.one_each([target_lists.Term(name)]) and getattr(view, field) in excluded
+    means = TARGETS[view.alias(name)].means
+    is_meant = means and target_lists.one_each([target_lists.Term(name)]) and means(view) in excluded
     if is_meant or excluded.issuperset(hosts_of(name, view)):
         return Targets((), f"{name} (no server is left)")
     return pick(name, msgspec.structs.replace(view, broken=view.broken | excluded), rng)
@@ -254,11 +297,15 @@ def _named(name: str, view: ClusterView) -> tuple[str, ...]:
 
 
 def role_of(target: str) -> str:
-    """Returns the group that a target selects with a lease or coordinators: `CANDIDATE`, `STORE`, or "" for any."""
-    if target in (WORKING, WAITING, "candidates") or target in WITH_A_LEASE:
-        return CANDIDATE
-    is_store = target in (*STORE_TARGETS, "voter", "minority") or target.startswith("majority")
-    return STORE if is_store else ""
+    """Returns the group that a target selects with contenders or coordinators: `CONTENDER`, `STORE`, or "" for any."""
+    if target in TARGETS:
+        return TARGETS[target].role
+    return STORE if target.startswith("majority") else ""
+
+
+def selects_clients(target: str) -> bool:
+    """Returns True if the target is a word for the cluster's clients (`ClusterView.clients`)."""
+    return target in TARGETS and TARGETS[target].is_clients
 
 
 def hosts_of(target: str, view: ClusterView) -> list[str]:
@@ -268,16 +315,15 @@ def hosts_of(target: str, view: ClusterView) -> list[str]:
         return [server for server in view.hosts if server in hosts]
     if target in NO_MEMBERS:
         return list(view.spares if target == SPARE else view.removed)
-    if target in APPLICATION_TARGETS:
-        services = view.applications if target == APPLICATION else view.proxies
-        return [host for host in services if host in view.services]
-    if view.coordinators and target in (SENTINEL, SENTINELS):
+    if target and (service_hosts := TARGETS[target].service_hosts):
+        return [host for host in service_hosts(view) if host in view.services]
+    if view.coordinators and target in (ONE_COORDINATOR, ALL_COORDINATORS):
         return [host for host in view.hosts if host in view.coordinators]
     if view.voting_coordinators and role_of(target) == STORE:
         members = view.servers if target in _WITH_MEMBERS else ()
         return [host for host in view.hosts if host in members or host in view.coordinators]
-    role = role_of(target) if view.candidates else ""
-    return [server for server in view.servers if not role or (server in view.candidates) == (role == CANDIDATE)]
+    role = role_of(target) if view.contenders else ""
+    return [server for server in view.servers if not role or (server in view.contenders) == (role == CONTENDER)]
 
 
 def _possible(name: str, view: ClusterView) -> Sequence[str]:
@@ -289,8 +335,6 @@ def _possible(name: str, view: ClusterView) -> Sequence[str]:
 
 # ---- the targets: (view, candidates, rng) -> (hosts, why it fell back, if it did) ----
 
-Choice = tuple[Sequence[str], str]
-
 
 def leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The current leader. If there is none, the newly elected server, or else a random running server."""
@@ -298,7 +342,7 @@ def leader(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> 
         return [str(view.leader)], ""
     if view.elected in candidates:
         return [str(view.elected)], "no established leader: picked the newly elected server"
-    return _pick_one(view, candidates, rng), "no leader: picked a random server"
+    return pick_one(view, candidates, rng), "no leader: picked a random server"
 
 
 def elected(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
@@ -313,15 +357,15 @@ def previous_leader(view: ClusterView, candidates: Sequence[str], rng: random.Ra
     for server in view.previous_leaders:
         if server in candidates and server != view.leader:
             return [server], ""
-    return _pick_one(view, candidates, rng), "no previous leader: picked a random server"
+    return pick_one(view, candidates, rng), "no previous leader: picked a random server"
 
 
 def follower(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One random server other than the leader."""
     others = [server for server in candidates if server != view.leader]
     if not others:
-        return _pick_one(view, candidates, rng), "only the leader is left"
-    return _pick_one(view, others, rng), ""
+        return pick_one(view, candidates, rng), "only the leader is left"
+    return pick_one(view, others, rng), ""
 
 
 def followers(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
@@ -356,24 +400,24 @@ def minority(view: ClusterView, candidates: Sequence[str], rng: random.Random) -
 
 def random_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One random server."""
-    return _pick_one(view, candidates, rng), ""
+    return pick_one(view, candidates, rng), ""
 
 
 def oldest(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The server that was least recently started or stopped. Repeated faults select each server in turn."""
-    return next(([server] for server in view.by_age if server in candidates), _pick_one(view, candidates, rng)), ""
+    return next(([server] for server in view.by_age if server in candidates), pick_one(view, candidates, rng)), ""
 
 
 def voter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One random voter."""
     voters = [server for server in candidates if server not in view.observers]
-    return _pick_one(view, voters or candidates, rng), "" if voters else "no voter is left"
+    return pick_one(view, voters or candidates, rng), "" if voters else "no voter is left"
 
 
 def observer(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One random observer (a non-voting member)."""
     observers = [server for server in candidates if server in view.observers]
-    return _pick_one(view, observers or candidates, rng), "" if observers else "no observer is left"
+    return pick_one(view, observers or candidates, rng), "" if observers else "no observer is left"
 
 
 def reporter(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
@@ -396,39 +440,17 @@ def all_servers(view: ClusterView, candidates: Sequence[str], rng: random.Random
     return list(candidates), ""
 
 
-def working(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The candidate that is working as leader. If there are several, the one that started most recently."""
-    if hosts := _first(view.working, candidates):
-        return hosts, ""
-    if hosts := _first(view.worked, [host for host in candidates if host not in view.down]):
-        return hosts, "no leader: picked the most recent leader"
-    return _pick_one(view, candidates, rng), "no leader: picked a random candidate"
-
-
-def waiting(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """The running candidate that has waited longest for the lease."""
-    if hosts := _first(view.waiting, candidates):
-        return hosts, ""
-    others = [host for host in candidates if host != view.holder]
-    return _pick_one(view, others, rng) if others else [], "no running candidate is waiting"
-
-
-def all_candidates(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Every candidate."""
-    return list(candidates), ""
-
-
 def store(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every server of the lock service or DCS."""
     return list(candidates), ""
 
 
-def sentinel(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+def one_coordinator(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One random Sentinel (an alias for `voter`)."""
     return voter(view, candidates, rng)
 
 
-def sentinels(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
+def all_coordinators(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every Sentinel (an alias for `store`)."""
     return store(view, candidates, rng)
 
@@ -438,74 +460,42 @@ def store_leader(view: ClusterView, candidates: Sequence[str], rng: random.Rando
     return leader(msgspec.structs.replace(view, leader=view.store_leader), candidates, rng)
 
 
-def application(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Your application, and the services that only it uses."""
-    return list(candidates), ""
-
-
-def proxies(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Every proxy between your application and the cluster."""
-    return list(candidates), ""
-
-
-def _previous_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Picks the candidate that worked as leader before the current lease holder, or else a random candidate."""
-    if hosts := _first(view.worked, [host for host in candidates if host != view.holder]):
-        return hosts, ""
-    return _pick_one(view, candidates, rng), "no previous leader: picked a random candidate"
-
-
-def _all_but_holder(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Picks every candidate except the lease holder, including any others that are also working as leader."""
-    return [host for host in candidates if host != view.holder], ""
-
-
-Chooser = Callable[[ClusterView, Sequence[str], random.Random], Choice]
-
-ALIASES = {"leader": WORKING, "elected": WORKING, "follower": WAITING}
-"""The targets that are aliases of other targets in a run with a lease."""
-WITH_A_LEASE: dict[str, Chooser] = {
-    "leader": working,
-    "elected": working,
-    "previous-leader": _previous_holder,
-    "follower": waiting,
-    "followers": _all_but_holder,
+CORE_TARGETS = {
+    "leader": TargetWord(leader, CONTENDER, lambda view: view.leader),
+    "elected": TargetWord(elected, CONTENDER, lambda view: view.elected),
+    "previous-leader": TargetWord(previous_leader, CONTENDER),
+    "follower": TargetWord(follower, CONTENDER, is_any_one=True),
+    "followers": TargetWord(followers, CONTENDER),
+    "majority": TargetWord(majority, STORE),
+    "majority-with-leader": TargetWord(majority_with_leader, STORE, lambda view: view.leader),
+    "majority-without-leader": TargetWord(majority_without_leader, STORE),
+    "minority": TargetWord(minority, STORE),
+    "random": TargetWord(random_one, is_any_one=True),
+    "oldest": TargetWord(oldest),
+    "all": TargetWord(all_servers, is_whole_role=True),
+    "voter": TargetWord(voter, STORE, is_any_one=True),
+    "observer": TargetWord(observer, is_any_one=True),
+    REPORTER: TargetWord(reporter, means=lambda view: view.reporter),
+    STORE: TargetWord(store, STORE, is_whole_role=True),
+    STORE_LEADER: TargetWord(store_leader, STORE, lambda view: view.store_leader),
+    ONE_COORDINATOR: TargetWord(one_coordinator, STORE, is_any_one=True),
+    ALL_COORDINATORS: TargetWord(all_coordinators, STORE),
+    SPARE: TargetWord(spare),
+    REMOVED: TargetWord(removed),
 }
-"""The targets that select differently in a run with a lease."""
-
-TARGETS: dict[str, Chooser] = {
-    "leader": leader,
-    "elected": elected,
-    "previous-leader": previous_leader,
-    "follower": follower,
-    "followers": followers,
-    "majority": majority,
-    "majority-with-leader": majority_with_leader,
-    "majority-without-leader": majority_without_leader,
-    "minority": minority,
-    "random": random_one,
-    "oldest": oldest,
-    "all": all_servers,
-    "voter": voter,
-    "observer": observer,
-    REPORTER: reporter,
-    WORKING: working,
-    WAITING: waiting,
-    "candidates": all_candidates,
-    STORE: store,
-    STORE_LEADER: store_leader,
-    SENTINEL: sentinel,
-    SENTINELS: sentinels,
-    SPARE: spare,
-    REMOVED: removed,
-    APPLICATION: application,
-    PROXIES: proxies,
-}
+_PLUGIN_WORDS: ExtensionPoint[ScenarioNames[TargetWords]] = ExtensionPoint("scenarios")
 
 
-def _first(ranked: Sequence[str], candidates: Sequence[str]) -> list[str]:
-    """Returns a list with the first host in `ranked` that is among `candidates`, or [] if there is none."""
-    return [host for host in ranked if host in candidates][:1]
+def _targets_of(plugins: Collection[str]) -> Mapping[str, TargetWord]:
+    words = CORE_TARGETS
+    for names in _PLUGIN_WORDS.of(plugins):
+        added = names.load()
+        words = inserted(words, added.targets, added.targets_after)
+    return words
+
+
+TARGETS = NameTable(CORE_TARGETS, target_owners, _targets_of)
+"""Every target word of the core and of the installed plug-ins."""
 
 
 def _members(view: ClusterView, candidates: Sequence[str]) -> Sequence[str]:
@@ -513,7 +503,7 @@ def _members(view: ClusterView, candidates: Sequence[str]) -> Sequence[str]:
     return [host for host in candidates if host in view.servers] or candidates
 
 
-def _pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> list[str]:
+def pick_one(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> list[str]:
     """Picks one random host, preferring running voters, because a fault on a server that is down changes nothing."""
     for preferred in (
         [server for server in candidates if server not in view.down and server not in view.observers],

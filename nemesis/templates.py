@@ -20,24 +20,24 @@ SHAPES_OF_ONE = ("isolate", "deaf", "mute")
 """The shapes that involve only their targets, and so suit whichever server reports an event."""
 
 
-def deposing() -> list[FaultTemplate]:
+def deposing(fault_types: Collection[str]) -> list[FaultTemplate]:
     """Returns the templates that always depose the leader if they outlast the failure detection timeout."""
-    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.deposing]
+    return [template for name in dict.fromkeys(fault_types) for template in FAULT_TYPES[name].deposing]
 
 
-def others() -> list[FaultTemplate]:
+def others(fault_types: Collection[str]) -> list[FaultTemplate]:
     """Returns the general-purpose templates, which need not depose the leader."""
-    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.others]
+    return [template for name in dict.fromkeys(fault_types) for template in FAULT_TYPES[name].others]
 
 
-def permanent() -> list[FaultTemplate]:
+def permanent(fault_types: Collection[str]) -> list[FaultTemplate]:
     """Returns the templates that separate a server so cleanly that the remaining majority is healthy."""
-    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.permanent]
+    return [template for name in dict.fromkeys(fault_types) for template in FAULT_TYPES[name].permanent]
 
 
-def permanent_damage_templates() -> list[FaultTemplate]:
+def permanent_damage_templates(fault_types: Collection[str]) -> list[FaultTemplate]:
     """Returns the templates that permanently damage a server's data."""
-    return [template for fault_type in FAULT_TYPES.values() for template in fault_type.permanent_damage]
+    return [template for name in dict.fromkeys(fault_types) for template in FAULT_TYPES[name].permanent_damage]
 
 
 def with_coordinators(usual: Sequence[FaultTemplate], servers: int, coordinators: int) -> list[FaultTemplate]:

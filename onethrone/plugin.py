@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from onethrone.harness.systems.interface import System
     from onethrone.harness.systems.packages.source import ProgramSource
     from onethrone.nemesis.fault_types.interface import FaultType
+    from onethrone.nemesis.scenario import ScenarioSet
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -148,7 +149,7 @@ class Plugin(Declaration):
     fault_types: tuple[Named[FaultType], ...] = ()
     """Fault types, which `--faults NAME` and schedules select (docs/writing-a-fault.md)."""
 
-    scenarios: tuple[ScenarioNames[object], ...] = ()
+    scenarios: tuple[ScenarioNames[ScenarioSet], ...] = ()
     """Scenarios, target words, and changes to how a run's schedule is generated."""
 
     host_code: tuple[Loader[ModuleType], ...] = ()

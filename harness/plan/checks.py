@@ -303,7 +303,7 @@ def has_changing_members(plan: Plan, system: System) -> bool:
 def why_fixed_members(plan: Plan, system: System) -> str | None:
     """Returns the reason why a run of this plan cannot have membership changes, or None if it can."""
     if not platform_traits(plan).manages_servers:
-        return MembershipFaultType.not_attached
+        return MembershipFaultType.needs_own_server
     if plan.hosts.simulated:
         return "simulated runs do not support membership changes"
     for host in host_names(plan):

@@ -21,7 +21,7 @@ from onethrone.nemesis.fault_types.dns import ANSWERS
 from onethrone.nemesis.faults import DefaultUse, default_fault_types
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.schedule_cursor import timed
-from onethrone.nemesis.script import SETTLE_S, ApplicationRoute, Context, Primary
+from onethrone.nemesis.script import SETTLE_S, Context, Primary
 
 
 def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]) -> Context:
@@ -32,30 +32,11 @@ def context(run: Mapping[str, Any], timing: Timing, fault_types: Collection[str]
     return Context(
         servers=len(run_op.voters),
         primary=primary_of(replication, run_op.without_data, len(coordinators), are_members) if replication else None,
-        application=_application_route(run_op) if run_op.applications else None,
         fault_types=fault_types,
         detect_s=timing.detect_s,
         settle_s=SETTLE_S + timing.typical_boot_s,
         recovery_s=recovery_phase_s(run),
         snapshot_writes=timing.snapshot_writes,
-    )
-
-
-def _application_route(run: schema.RunOp) -> ApplicationRoute:
-    """Returns the proxies, Sentinels and first server through which the run's applications may reach the cluster.
-
-    If the applications are not known to use particular proxies, all proxies are included.
-    """
-    own_services, replication = run.application_services, run.replication
-    named = [host for host in run.proxies if set(run.services[host].used_by or ()).intersection(own_services)]
-    # Clients ask the Sentinels for the primary, but they never talk to a DCS.
-    sentinels = run.coordinators if replication and not replication.holds_lock else []
-    return ApplicationRoute(
-        has_own_host=bool(own_services),
-        proxies=tuple(named or run.proxies),
-        sentinels=tuple(host for host in sentinels if host in run.services),
-        first_member=next(iter(run.voters)),
-        behind_service=any(entry.behind_service for entry in run.applications.values()),
     )
 
 
@@ -117,7 +98,9 @@ def allowances_s(run: schema.RunOp) -> dict[str, float]:
     return {lookup.answer: allowance_ns(lookup, run.lookup_times) / 1e9 for lookup in lookups}
 
 
-def usual_fault_types(profile: Profile, has_spares: bool = False, capabilities: Collection[str] = ()) -> list[str]:
+def usual_fault_types(
+    profile: Profile, has_spares: bool = False, capabilities: Collection[str] = (), plugins: Collection[str] = ()
+) -> list[str]:
     """Returns the fault types to inject into this system on hosts if the user chooses none.
 
     Power cuts are left out if the hosts can really be powered off, because they would take minutes to boot. DNS faults
@@ -125,11 +108,9 @@ def usual_fault_types(profile: Profile, has_spares: bool = False, capabilities: 
     that.
     """
     usual = DefaultUse.SERVERS | DefaultUse.SPARES if has_spares else DefaultUse.SERVERS
-    if profile.lease:
-        usual = DefaultUse.STORES | DefaultUse.CANDIDATES
-    elif profile.features.survives_power_cut and POWER.name not in capabilities:
+    if profile.features.survives_power_cut and POWER.name not in capabilities:
         usual |= DefaultUse.DURABLE
-    fault_types = default_fault_types(usual)
+    fault_types = default_fault_types(usual, plugins)
     return [
         fault_type
         for fault_type in fault_types

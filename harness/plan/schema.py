@@ -54,8 +54,8 @@ from onethrone.harness.systems.services import host_of
 from onethrone.nemesis import generator
 from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.injector.network.resolver import name_of
+from onethrone.nemesis.scenario import ScenarioSet, scenario_sets
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.applications import proxies
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
@@ -191,21 +191,30 @@ def service_hosts(plan: Plan, system: System) -> dict[str, str]:
     return {service.startup.name: host_of(service.startup.name) for service in services}
 
 
+def plugins_with(plan: Plan, system: System) -> tuple[str, ...]:
+    """Like `plugins_of`, for a caller that already has the plan's system."""
+    return tuple(plugin.name for plugin in require([*named_plugins(plan), *system.profile().plugins]))
+
+
+class RoleSource(ScenarioSet):
+    """The part of `harness.runs.scheduling.rules.ScheduleExtension` that gives hosts the roles that targets select."""
+
+    def roles(self, plan: Plan, system: System, view: ClusterView) -> ClusterView:
+        """Returns `view` with the roles that this plug-in knows, such as `clients`."""
+        return view
+
+
 def roles_of(plan: Plan, system: System) -> ClusterView:
     """Returns the run's hosts by role, as a view without a leader. Its `servers` include the spares."""
     profile, servers, services = system.profile(), all_hosts(plan), service_hosts(plan, system)
-    services.pop(CLIENT_HOST, None)
     names = profile.replication.coordinators if profile.replication else ()
     hosts = {server: server for server in servers} | services
-    applications = hosts_of_applications(plan).values()
-    return ClusterView(
-        servers,
-        candidates=tuple(profile.candidates),
-        services=tuple(services.values()),
-        coordinators=tuple(host for name, host in hosts.items() if name in names),
-        applications=tuple(host for host in services.values() if host in applications),
-        proxies=tuple(proxies.find(system, services, applications)) if applications else (),
-    )
+    coordinators = tuple(host for name, host in hosts.items() if name in names)
+    view = ClusterView(servers, services=tuple(services.values()), coordinators=coordinators)
+    for source in scenario_sets(plugins_with(plan, system)):
+        if isinstance(source, RoleSource):
+            view = source.roles(plan, system, view)
+    return view
 
 
 def usual_hosts(system: str, settings: SystemSettings | None) -> int:
@@ -220,21 +229,6 @@ def replica_sizes(system: str, settings: SystemSettings | None) -> tuple[int, ..
     """Returns the default cluster sizes for a primary with replicas, or () if the servers vote. Raises UsageError."""
     plan = Plan(system=system, system_settings=settings, hosts=HostsPlan(make="lab:3"))
     return (3, 2) if not registry.has_other_hosts(system) and system_of(plan).profile().replication else ()
-
-
-def tests_clients_first(plan: Plan, system: System) -> bool:
-    """Returns True if the run should start with the scenarios that test clients.
-
-    That is so if the plan has an application, names no faults or scenarios, and is not a lease test.
-    """
-    return bool(plan.applications) and not (plan.nemesis.faults or plan.nemesis.scenarios or system.profile().lease)
-
-
-def is_default_pod_run(plan: Plan) -> bool:
-    """Returns True for a run on Kubernetes that ends after its opening scenarios, usually long before its limit."""
-    nemesis = plan.nemesis
-    is_customized = plan.time.limit_s or nemesis.faults or nemesis.scenarios or nemesis.schedule
-    return plan.kubernetes.enabled and not is_customized
 
 
 def time_limit_s(plan: Plan, system: System) -> float:

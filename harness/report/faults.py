@@ -8,9 +8,17 @@ from typing import Any
 from onethrone.checker.text.plural import plural
 from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
+from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.fault_types.delay import Delay
 from onethrone.nemesis.fault_types.interface import STYLES, on_port
-from onethrone.nemesis.faults import FAULT_TYPES, describe_changes, describe_measurements, fault_type_noun, is_refusal
+from onethrone.nemesis.faults import (
+    FAULT_TYPES,
+    describe_changes,
+    describe_measurements,
+    fault_type_noun,
+    fault_types_of,
+    is_refusal,
+)
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
 LINKS_NAMED_MAX = 5
@@ -119,7 +127,11 @@ def describe_latency(timeline: Timeline) -> str:
 def fault_type_descriptions(timeline: Timeline) -> dict[str, str]:
     """Maps each fault type in the run to its description. Unknown types are left out."""
     fault_types = {fault.type for fault in timeline.faults.values()}
-    return {name: fault_type.doc for name, fault_type in FAULT_TYPES.items() if name in fault_types}
+    return {
+        name: fault_type.doc
+        for name, fault_type in fault_types_of(plugins_naming(fault_types)).items()
+        if name in fault_types
+    }
 
 
 def fault_row(fault: InjectedFault) -> dict[str, Any]:

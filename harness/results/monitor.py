@@ -232,7 +232,7 @@ class ClusterMonitor:
                 spares=self.members.spares,
                 removed=self.members.removed(),
                 services=self.services,
-                applications=tuple(host for host in self.services if host in self.applications),
+                clients=tuple(host for host in self.services if host in self.applications),
                 coordinators=self.coordinators,
                 leading_coordinator=self.leading_coordinator,
                 proxies=self.proxies,

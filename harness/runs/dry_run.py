@@ -23,14 +23,13 @@ from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import (
     Plan,
     events_of,
-    is_default_pod_run,
     time_limit_s,
 )
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.activity import ActivityPreview, activities_of
-from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.platform import PlatformPreview, check_possible, platform_of
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.rules import schedule_rules, time_slack
 from onethrone.harness.systems.interface import (
     Ensemble,
     System,
@@ -88,13 +87,13 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     lines += platform.describe(system, is_untrusted=is_untrusted)
     if not platform_traits(plan).provides_hosts and (is_whole or not host_spec(plan.hosts).provisioned):
         lines += [*_describe_each_host(plan, preview, directory), ""]
-    usually_s = time_limit_s(plan, system) if is_default_pod_run(plan) else None
+    usually_s = time_limit_s(plan, system) if time_slack(plan, system) > 1 else None
     lines += _describe_schedule(schedule, usually_s) if is_whole or fixed_schedule else [_sum_up(schedule, usually_s)]
     lines += _describe_delays(schedule, activities)
     if left_out or over_limits:
         lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
     is_default_mix = fixed_schedule is None and not plan.nemesis.scenarios
-    if is_default_mix and (untried := rules_of(system).describe_untried(schedule)):
+    if is_default_mix and (untried := schedule_rules(plan, system).describe_untried(schedule)):
         lines.append(f"{untried.capitalize()}.")
     lines += [f"Note: {line}." for line in system.profile().assumptions]
     lines += [f"{line}." for line in run_length.warnings(plan, system)]

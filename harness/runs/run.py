@@ -42,7 +42,7 @@ from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import (
     Plan,
     events_of,
-    is_default_pod_run,
+    plugins_of,
     system_of,
 )
 from onethrone.harness.report.formatting import sentence
@@ -72,14 +72,14 @@ from onethrone.harness.runs.phases.prepare import (
 from onethrone.harness.runs.phases.start import schedule_data_copies, start_cluster
 from onethrone.harness.runs.platform import open_cluster, platform_of
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.rules import time_slack
 from onethrone.harness.runs.servers.intake import NoEpochs
 from onethrone.harness.runs.servers.startup import SetupFailed
 from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog
 from onethrone.harness.util.process import exit_codes, signals
 from onethrone.harness.util.terminal.progress import LogFile, Progress
 from onethrone.harness.workloads.workers import UnusableClients
-from onethrone.nemesis.faults import BACKENDS, check_actions
-from onethrone.nemesis.generator import POD_SLACK
+from onethrone.nemesis.faults import backends_of, check_actions
 from onethrone.nemesis.schedule import Schedule
 
 LOG = logging.getLogger("onethrone.run")
@@ -291,13 +291,15 @@ def _load_and_check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     elif platform_traits(plan).manages_servers:
         # A schedule's timing does not depend on the hosts, so a trial schedule shows whether the time is enough.
         run_length.refuse_if_too_slow(plan, system_of(plan))
-        run_schedule.generate(plan.with_key("nemesis.scenarios", None), system_of(plan), set(BACKENDS))
+        run_schedule.generate(
+            plan.with_key("nemesis.scenarios", None), system_of(plan), set(backends_of(plugins_of(plan)))
+        )
     return schedule
 
 
 def _live_view(run: RunAttempt) -> contextlib.AbstractContextManager[object]:
     plan, folder, progress = run.plan, run.folder, run.progress
-    return screen.view(folder.history, folder.schedule, progress, POD_SLACK if is_default_pod_run(plan) else 1)
+    return screen.view(folder.history, folder.schedule, progress, time_slack(plan, system_of(plan)))
 
 
 def _open_log(folder: RunFolder) -> LogFile:

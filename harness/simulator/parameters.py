@@ -21,7 +21,7 @@ import msgspec
 
 from onethrone.harness.simulator.clock import MS, US
 from onethrone.nemesis import templates
-from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
+from onethrone.nemesis.faults import CORE_FAULT_TYPES, FAULT_TYPES, DefaultUse, default_fault_types
 
 REFERENCE_TICK_MS = 500
 """The tick for which the delays below are calibrated."""
@@ -144,7 +144,9 @@ def _pick_fault_types(rng: random.Random) -> tuple[str, ...]:
     probability = rng.choice((0.3, 0.5, 0.7))
     chosen = {fault_type for fault_type in simulated_fault_types(DefaultUse.SWARM) if rng.random() < probability}
     eligible = simulated_fault_types(DefaultUse.SWARM_DEPOSING)
-    deposing = list(dict.fromkeys(template.type for template in templates.deposing() if template.type in eligible))
+    deposing = list(
+        dict.fromkeys(template.type for template in templates.deposing(CORE_FAULT_TYPES) if template.type in eligible)
+    )
     if not chosen.intersection(deposing):
         chosen.add(rng.choice(deposing))
-    return tuple(fault_type for fault_type in FAULT_TYPES if fault_type in chosen)
+    return tuple(fault_type for fault_type in CORE_FAULT_TYPES if fault_type in chosen)

@@ -39,7 +39,8 @@ from onethrone.harness.simulator.world import TooManySteps, World
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone_system import EVENT_LINES, Onethrone
 from onethrone.nemesis import generator
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
+from onethrone.nemesis.extensions import plugins_naming
+from onethrone.nemesis.faults import FAULT_TYPES, backends_of
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 from onethrone.nemesis.script import SUPPORTING
 from onethrone.node import bugs
@@ -142,7 +143,7 @@ def generate_schedule(
         if fault_type in FAULT_TYPES and not FAULT_TYPES[fault_type].simulation:
             raise ScheduleError(f"{fault_type} faults cannot be simulated; use `onethrone run` instead")
     system, _ = _system(servers, "", settings)
-    generator.check_fault_types(parameters.fault_types, BACKENDS)
+    generator.check_fault_types(parameters.fault_types, backends_of(plugins_naming(parameters.fault_types)))
     # Fault types that the seed left out may still appear as supporting faults. Types that the user left out never do.
     is_default = _has_default_fault_types(seed, parameters)
     context = generated_schedule.context(

@@ -34,6 +34,7 @@ class Backend(NamedTuple):
         at_start: Whether it is set up as the servers start.  A live cluster must then list its fault types first.
         prepare: The request (`do`) that sets it up on a host before the server starts.  It gets the `path` of the
             server's data, and an action answers it (`Action.other_requests`).
+        off_platform: If only the hosts of a plug-in's platform have it, the reason why other hosts do not.
     """
 
     name: str
@@ -46,6 +47,7 @@ class Backend(NamedTuple):
     needs_data_dir: bool = False
     at_start: bool = False
     prepare: str = ""
+    off_platform: str = ""
 
     @property
     def is_prepared(self) -> bool:
@@ -124,4 +126,3 @@ MEMBERS = Backend("members")
 CLIENTS = Backend("clients")
 FREEZE = Backend("freeze")
 POWER = Backend("power")
-POD = Backend("pod", common=True)

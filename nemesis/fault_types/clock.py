@@ -48,9 +48,9 @@ class ServerClockFault(OnServers):
     simplicity = 5
     request = {"do": "clock"}
     # Whether this fault works on a candidate is not known until the candidate is running.
-    default_use = DefaultUse.ALWAYS & ~DefaultUse.CANDIDATES
+    default_use = DefaultUse.ALWAYS
     simulation = "ClockFault"
-    not_attached = "a server's clock can only be skewed if Onethrone starts the server"
+    needs_own_server = "a server's clock can only be skewed if Onethrone starts the server"
 
     def check_params(self, fault: FaultSpec) -> None:
         """Raises FaultError unless the fault has exactly the parameter that its `change` needs."""

@@ -36,7 +36,7 @@ class CpuThrottle(OnServers):
     request = {"do": "throttle", "period_ms": PERIOD_MS}
     start_verbs = ("is throttled", "are throttled")
     stop_verbs = ("runs at full speed again", "run at full speed again")
-    default_use = DefaultUse.SERVERS | DefaultUse.STORES | DefaultUse.CANDIDATES
+    default_use = DefaultUse.SERVERS
     simulation = "Throttle"
 
     def size(self, params: Params) -> dict[str, float] | None:

@@ -46,7 +46,7 @@ class DataFault(OnServers):
         "power-cut": "a power cut could lose the modified data, or the backup of the intact data",
         **dict.fromkeys(("disk-full", "disk-slow", "disk-failing"), "data faults need a working disk"),
     }
-    not_attached = "Onethrone never modifies the data of an attached server"
+    needs_own_server = "Onethrone never modifies the data of an attached server"
     hits_services = False
     stop_verbs = ("is restarted with the modified data", "are restarted with the modified data")
 

@@ -22,7 +22,7 @@ class DiskFailing(OnServers):
     start_verbs = ("cannot write to its disk", "cannot write to their disks")
     stop_verbs = ("can write to its disk again", "can write to their disks again")
     simulation = "FailingDisk"
-    not_attached = "a server's disk syncs can only be made to fail if Onethrone starts the server"
+    needs_own_server = "a server's disk syncs can only be made to fail if Onethrone starts the server"
 
     def describe_measurement(self, evidence: Mapping[str, Any]) -> str:
         return describe_syncs(evidence, "failed")

@@ -20,5 +20,5 @@ class DiskFull(OnServers):
     # Not a default on hosts, because this fault makes a run keep all data in memory instead of on a real disk.
     default_use = DefaultUse.SWARM
     simulation = "FullDisk"
-    not_attached = "the server's data is on the host's real disk, which Onethrone never fills"
+    needs_own_server = "the server's data is on the host's real disk, which Onethrone never fills"
     hits_services = False

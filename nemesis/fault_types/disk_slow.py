@@ -30,9 +30,9 @@ class DiskSlow(OnServers):
     request = {"do": "syncs"}
     start_verbs = ("has a slow disk", "have slow disks")
     stop_verbs = ("has a fast disk again", "have fast disks again")
-    default_use = DefaultUse.SERVERS | DefaultUse.STORES
+    default_use = DefaultUse.SERVERS
     simulation = "SlowDisk"
-    not_attached = "a server's disk syncs can only be delayed if Onethrone starts the server"
+    needs_own_server = "a server's disk syncs can only be delayed if Onethrone starts the server"
 
     def size(self, params: Params) -> dict[str, float] | None:
         return {"delay_s": params["delay_ms"] / 1000}

@@ -67,12 +67,12 @@ class Dns(OnServers):
     effect = "names"
     others = tuple(FaultTemplate("dns", targets) for targets in ("leader", "follower", "all"))
     usual_targets = "all"
-    default_use = DefaultUse.SERVERS | DefaultUse.STORES | DefaultUse.CANDIDATES
+    default_use = DefaultUse.SERVERS
     style = "poor"
     request = {"do": "dns"}
     simulation = "DnsFault"
     starts_on_host = False
-    not_attached = "Onethrone does not control the DNS resolver of an attached server"
+    needs_own_server = "Onethrone does not control the DNS resolver of an attached server"
 
     def check_params(self, fault: FaultSpec) -> None:
         """Raises FaultError if `delay_s` or `address` does not fit the `answer`, or a slow answer has no delay."""

@@ -16,7 +16,7 @@ A `FaultSpec` is plain data: one line of a schedule. A `FaultType` answers every
 Most fault types derive from `OnServers` or `OnLinks` and only set attributes. The rules:
 
 1.  A fault type has no state, and does no I/O.
-2.  A fault type is declared once, in a module of this package, and is registered automatically. Its request names an
+2.  A fault type is declared once, in a module of this package or by a plug-in. Its request names an
     action of `nemesis.injector.actions`, and its simulation names a model of `harness.simulator.fault_models`.
 3.  `effects` uses the terms of the history (`docs/history.md`). The `checker` package defines what they mean.
 
@@ -68,10 +68,6 @@ class DefaultUse(enum.Flag):
     NEVER = 0
     SERVERS = enum.auto()
     """Against servers that elect a leader among themselves."""
-    STORES = enum.auto()
-    """Against the servers of a lock service."""
-    CANDIDATES = enum.auto()
-    """Against the candidates for a lease."""
     SWARM = enum.auto()
     """In swarm testing, where most simulated seeds use only a random subset of the fault types."""
     SWARM_DEPOSING = enum.auto()
@@ -80,7 +76,7 @@ class DefaultUse(enum.Flag):
     """Against systems that guarantee to survive a power cut."""
     SPARES = enum.auto()
     """In runs that have spare hosts."""
-    ALWAYS = SERVERS | STORES | CANDIDATES | SWARM | SWARM_DEPOSING
+    ALWAYS = SERVERS | SWARM | SWARM_DEPOSING
 
 
 class FaultError(ValueError):
@@ -242,8 +238,8 @@ class FaultType:
     """The mechanisms with which a host can cause the fault, best first. Empty if every host can."""
     simulation: ClassVar[str] = ""
     """The name of its fault model in the simulator.  Empty if it cannot be simulated."""
-    not_attached: ClassVar[str] = ""
-    """Why the fault cannot target an attached server (one that Onethrone did not start). Empty if it can."""
+    needs_own_server: ClassVar[str] = ""
+    """Why the fault cannot target a server that Onethrone did not start. Empty if it can."""
     hits_services: ClassVar[bool] = True
     """Whether the fault can target a supporting service, whose data, clients and releases are unknown."""
 
@@ -343,8 +339,8 @@ class FaultType:
             yield f"unknown effect {self.effect!r}; use one of {', '.join(EFFECTS)}, or '-' for no effect"
         if hasattr(self, "request") and "do" not in self.request:
             yield "its `request` has no `do`, the name of an action"
-        if self.backends and all(backend.is_prepared for backend in self.backends) and not self.not_attached:
-            yield "it needs `not_attached`, because its backends only work on servers that Onethrone starts"
+        if self.backends and all(backend.is_prepared for backend in self.backends) and not self.needs_own_server:
+            yield "it needs `needs_own_server`, because its backends only work on servers that Onethrone starts"
         if not (self.templates or self.is_load):
             yield "it can never be generated; add a template, such as `others = (FaultTemplate(name, 'leader'),)`"
         if not self._overrides(FaultType, "effects", "requests", "describe"):
@@ -452,16 +448,16 @@ class FaultType:
             rng: The source of the fault's random choices.
         """
         return hosts, self.grudge(
-            hosts, [host for host in view.servers if host not in view.candidates], view.candidates
+            hosts, [host for host in view.servers if host not in view.contenders], view.contenders
         )
 
-    def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+    def grudge(self, hosts: Sequence[str], stores: Sequence[str], clients: Sequence[str]) -> dict[str, list[str]]:
         """Returns the links that a fault without a shape also affects, as the senders for each receiver.
 
         Args:
             hosts: The targeted hosts.
-            stores: The hosts of the lock service, in a run with a lease.
-            candidates: The hosts that compete for a lease.
+            stores: The servers that the `clients` depend on.
+            clients: The hosts that compete for leadership through the `stores`. Usually there are none.
         """
         return {}
 

@@ -36,7 +36,7 @@ class WriteBurst(OnServers):
     effect = "-"
     is_load = True
     usual_targets = "leader"
-    not_attached = "it would leave thousands of test values in an attached server"
+    needs_own_server = "it would leave thousands of test values in an attached server"
     hits_services = False
     request = {"do": "load", "by": WORKLOAD}
     start_verbs = ("gets a burst of writes", "get a burst of writes")

@@ -68,7 +68,7 @@ class MembershipFaultType(FaultType):
     default_use = DefaultUse.SPARES
     effect = "-"
     request = {"do": "reconfigure", "by": PROCEDURE}
-    not_attached = "Onethrone never changes the membership of an attached cluster"
+    needs_own_server = "Onethrone never changes the membership of an attached cluster"
     hits_services = False
 
     @property

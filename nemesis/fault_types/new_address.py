@@ -69,11 +69,11 @@ class NewAddress(OnServers):
         FaultTemplate(name, "follower", variant=SWAP),
     )
     usual_targets = "leader"
-    default_use = DefaultUse.SERVERS | DefaultUse.STORES | DefaultUse.CANDIDATES
+    default_use = DefaultUse.SERVERS
     request = {"do": MOVE}
     moves = True
     simulation = "NewAddress"
-    not_attached = "Onethrone never changes the address of an attached server's host"
+    needs_own_server = "Onethrone never changes the address of an attached server's host"
 
     def works_with(self, capabilities: Collection[str]) -> bool:
         return super().works_with(capabilities) and NFT.name in capabilities

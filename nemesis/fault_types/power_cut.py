@@ -25,7 +25,7 @@ class PowerCut(OnServers):
     start_verbs = ("loses power", "lose power")
     default_use = DefaultUse.SWARM_DEPOSING | DefaultUse.DURABLE
     simulation = "HostKill"
-    not_attached = "Onethrone does not know how an attached server is started after a reboot"
+    needs_own_server = "Onethrone does not know how an attached server is started after a reboot"
     hits_services = False
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:

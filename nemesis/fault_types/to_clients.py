@@ -17,7 +17,6 @@ from onethrone.nemesis.fault_types.delay import Delay
 from onethrone.nemesis.fault_types.interface import (
     DELAY_MS,
     AtSender,
-    DefaultUse,
     Effects,
     FaultError,
     FaultSpec,
@@ -50,9 +49,9 @@ class ToClients(OnServers):
         if "others" not in vars(cls):
             cls.others = (FaultTemplate(cls.name, "leader"), FaultTemplate(cls.name, "follower"))
 
-    def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
+    def grudge(self, hosts: Sequence[str], stores: Sequence[str], clients: Sequence[str]) -> dict[str, list[str]]:
         """Maps each candidate to the lock service's servers whose packets to that candidate are affected."""
-        senders = {host: [store for store in stores if store in hosts or host in hosts] for host in candidates}
+        senders = {host: [store for store in stores if store in hosts or host in hosts] for host in clients}
         return {host: stores for host, stores in senders.items() if stores}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
@@ -84,8 +83,8 @@ class ToClients(OnServers):
         """Returns a request for each affected lock service server or, without any, for each target's client ports."""
         request, link = {**self.request, "fault": fault.id}, self.link(fault.params)
         of_stores = {
-            store: request | {"links": {address: link for host in candidates for address in addresses[host]}}
-            for store, candidates in by_sender(grudge).items()
+            store: request | {"links": {address: link for host in clients for address in addresses[host]}}
+            for store, clients in by_sender(grudge).items()
         }
         return of_stores or {host: request | {"clients": {"link": link}} for host in hosts}
 
@@ -136,7 +135,6 @@ class SlowStore(ToClients):
         FaultTemplate(name, "all", high=0.6),
     )
     request = ToClients.request | {"only_data": True}
-    default_use = DefaultUse.STORES | DefaultUse.CANDIDATES
     hits_services = True
 
     def aim(

@@ -26,7 +26,7 @@ class Upgrade(OnServers):
     usual_targets = "oldest"
     others: ClassVar[tuple[FaultTemplate, ...]] = (FaultTemplate(name, "leader"), FaultTemplate(name, "oldest"))
     request = {"do": "upgrade", "how": "stop"}
-    not_attached = "Onethrone never upgrades or downgrades an attached server"
+    needs_own_server = "Onethrone never upgrades or downgrades an attached server"
     hits_services = False
 
     def check_params(self, fault: FaultSpec) -> None:

@@ -11,6 +11,19 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 @dataclass(frozen=True)
+class TargetName:
+    """A word that schedules can use as a fault's target.
+
+    Attributes:
+        word: The word.
+        one: If it selects several hosts, the word for one of them, or the same word if there is none.
+    """
+
+    word: str
+    one: str = ""
+
+
+@dataclass(frozen=True)
 class ScenarioNames(Generic[T_co]):
     """The names in one `nemesis.scenario.ScenarioSet`.
 
@@ -22,4 +35,4 @@ class ScenarioNames(Generic[T_co]):
 
     load: Loader[T_co]
     scenarios: tuple[str, ...] = ()
-    targets: tuple[str, ...] = ()
+    targets: tuple[TargetName, ...] = ()

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from onethrone.declarations.options import OptionGroup, PathValue, PluginOption
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
-from onethrone.extension import Offer
+from onethrone.declarations.scenarios import ScenarioNames, TargetName
+from onethrone.extension import Named, Offer
 from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.series.extension import SeriesRules
+    from onethrone.nemesis.fault_types.interface import FaultType
+    from onethrone.nemesis.scenario import ScenarioSet
 
 
 def _plan_part() -> type:
@@ -154,6 +157,18 @@ def _packing() -> Packing:
     return ApplicationPacking()
 
 
+def _schedules() -> ScenarioSet:
+    from onethrone.plugins.applications.nemesis.extension import ApplicationSchedules
+
+    return ApplicationSchedules()
+
+
+def _lose_replies() -> FaultType:
+    from onethrone.plugins.applications.nemesis.lose_replies import LoseReplies
+
+    return LoseReplies()
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
@@ -171,4 +186,22 @@ PLUGIN = Plugin(
     report=(Reporting(wording=_wording),),
     options=(_OPTIONS,),
     planning=(Planning(rules=_plan_rules, steps=_option_steps, key_files=_key_files, packing=_packing, rank=90),),
+    scenarios=(
+        ScenarioNames(
+            _schedules,
+            scenarios=(
+                "lost-reply",
+                "restarted-proxy",
+                "killed-primary",
+                "long-outage",
+                "switchover",
+                "demoted-primary",
+                "dead-first-seed",
+                "silent-primary",
+                "changed-address",
+            ),
+            targets=(TargetName("application", one="application"), TargetName("proxies", one="proxies")),
+        ),
+    ),
+    fault_types=(Named("lose-replies", _lose_replies),),
 )

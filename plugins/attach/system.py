@@ -281,7 +281,9 @@ class AttachedSystem:
 
     def _unsupported_anywhere(self) -> dict[str, str]:
         """Returns the fault types that none of the servers supports, each with the reason."""
-        return {name: fault_type.not_attached for name, fault_type in FAULT_TYPES.items() if fault_type.not_attached}
+        return {
+            name: fault_type.needs_own_server for name, fault_type in FAULT_TYPES.items() if fault_type.needs_own_server
+        }
 
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
         """Returns the fault types that must not be injected into this attached server, each with the reason."""

@@ -10,13 +10,13 @@ from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.option_steps import OptionSteps, PlanRequest
 from onethrone.harness.plan.options import TimePlan
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import Plan, plugins_of, system_of
 from onethrone.harness.plan.settings import assignments_in
 from onethrone.harness.runs.options import LAB_SIZE, results_of
 from onethrone.harness.runs.provisional_plan import checked_before_boot
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.systems import notation, registry
-from onethrone.nemesis.faults import BACKENDS
+from onethrone.nemesis.faults import backends_of
 from onethrone.plugins.compose import first_boot
 from onethrone.plugins.compose.names import is_compose
 from onethrone.plugins.compose.system import mentioned_systems
@@ -62,7 +62,7 @@ def _time_limit_warning(plan: Plan) -> str | None:
     for name in mentioned_systems(Path(plan.system)):
         usual = Plan(system=name, hosts=HostsPlan(make=f"lab:{LAB_SIZE}"), time=TimePlan(plan.time.limit_s))
         try:
-            run_schedule.generate(usual, system_of(usual), set(BACKENDS))
+            run_schedule.generate(usual, system_of(usual), set(backends_of(plugins_of(usual))))
         except UsageError as error:
             return (
                 f"warning: with the default timeouts of {name}, {error.message}. Your actual timeouts are not known "

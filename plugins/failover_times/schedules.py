@@ -32,7 +32,7 @@ from onethrone.nemesis.fault_types.members import SAME, ReplaceMember
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.targets import APPLICATION
+from onethrone.nemesis.targets import selects_clients
 from onethrone.plugins.failover_times.rounds import timing_of
 
 ROUNDS_PER_RUN = 20
@@ -69,7 +69,7 @@ def faults() -> Mapping[str, FaultSpec]:
         name
         for name, fault_type in FAULT_TYPES.items()
         if not (fault_type.shaped or fault_type.permanent_damage or fault_type.params.keys() - {PROCESS})
-        and fault_type.usual_targets != APPLICATION
+        and not selects_clients(fault_type.usual_targets)
     ]
     by_name = {fault_type: FaultSpec(id="f", type=fault_type, at_s=0.0, targets="leader") for fault_type in fault_types}
     by_name |= {shape: FaultSpec(id="f", type="partition", at_s=0.0, targets="leader", shape=shape) for shape in SHAPES}

@@ -9,7 +9,9 @@ from onethrone.declarations.commands import Subcommand
 from onethrone.declarations.options import OptionGroup, PluginOption
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
+from onethrone.declarations.scenarios import ScenarioNames
 from onethrone.declarations.systems import SystemLoader, Unlisted
+from onethrone.extension import Named
 from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
@@ -26,6 +28,8 @@ if TYPE_CHECKING:
     from onethrone.harness.runs.platform import Platform
     from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
+    from onethrone.nemesis.fault_types.interface import FaultType
+    from onethrone.nemesis.scenario import ScenarioSet
 
 
 def _traits() -> TraitsReader:
@@ -165,6 +169,18 @@ def _packing() -> Packing:
     return KubernetesPacking()
 
 
+def _schedules() -> ScenarioSet:
+    from onethrone.plugins.kubernetes.nemesis.extension import PodSchedules
+
+    return PodSchedules()
+
+
+def _delete_pod() -> FaultType:
+    from onethrone.plugins.kubernetes.nemesis.delete_pod import DeletePod
+
+    return DeletePod()
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -188,4 +204,17 @@ PLUGIN = Plugin(
     ),
     options=(_OPTIONS,),
     planning=(Planning(rules=_plan_rules, steps=_option_steps, key_files=_key_files, packing=_packing, rank=10),),
+    scenarios=(
+        ScenarioNames(
+            _schedules,
+            scenarios=(
+                "replaced-leader-pod",
+                "deleted-leader-pod",
+                "isolated-leader-pod",
+                "deleted-in-partition",
+                "all-pods-deleted",
+            ),
+        ),
+    ),
+    fault_types=(Named("delete-pod", _delete_pod),),
 )

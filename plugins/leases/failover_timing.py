@@ -88,7 +88,7 @@ def _lease_schedule(names: list[str], number: int, servers: int, lease: LeaseTer
         majority_recovery_s=RECOVERY_S,
         full_recovery_s=RECOVERY_S,
         until=CONVERGED,
-        lease_time_s=lease.duration_s,
+        time_unit_s=lease.duration_s,
     )
 
 

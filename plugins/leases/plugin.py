@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from onethrone.declarations.options import OptionGroup, PathValue, PluginOption
+from onethrone.declarations.scenarios import ScenarioNames, TargetName
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
 from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
+    from onethrone.nemesis.scenario import ScenarioSet
 
 
 def _system_from(path: Path) -> type[System]:
@@ -180,6 +182,12 @@ def _system_inputs() -> SystemInputs:
     return LeaseInputs()
 
 
+def _schedules() -> ScenarioSet:
+    from onethrone.plugins.leases.nemesis.extension import LeaseSchedules
+
+    return LeaseSchedules()
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
@@ -225,4 +233,24 @@ PLUGIN = Plugin(
     report=(Reporting(wording=_wording),),
     options=(_OPTIONS,),
     planning=(Planning(rules=_plan_rules, steps=_option_steps, system_inputs=_system_inputs),),
+    scenarios=(
+        ScenarioNames(
+            _schedules,
+            scenarios=(
+                "isolated-holder",
+                "brief-refusal",
+                "refused-holder",
+                "paused-holder",
+                "slow-replies",
+                "partitioned-waiters",
+                "disrupted-waiter",
+                "store-down",
+                "store-paused",
+                "store-leader-down",
+                "store-leader-paused",
+                "holder-beside-primary",
+            ),
+            targets=(TargetName("working"), TargetName("waiting"), TargetName("candidates", one="waiting")),
+        ),
+    ),
 )

@@ -9,8 +9,10 @@ from typing import Any
 import pytest
 
 from onethrone.checker.conclusions.scenarios import Reach
-from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.nemesis.scenarios import Sign
+from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC, ClientSign
+from onethrone.plugins.kubernetes.nemesis.pod_scenarios import PodSign
+from onethrone.plugins.leases.nemesis.lease_scenarios import LeaseSign
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.lease_builder import LeaseHistoryBuilder
 from tests.checker.primary_builder import PrimaryHistoryBuilder
@@ -233,7 +235,7 @@ CLIENT_SIGNS = {sign.key for scenario in CLIENT_BASIC for sign in scenario.shows
 
 def builder_for(sign: str) -> HistoryBuilder:
     run: dict[str, Any] = {"scenarios": {"it": [sign]}}
-    if sign == Sign.LEASE_FAILOVER.key:
+    if sign == LeaseSign.LEASE_FAILOVER.key:
         return LeaseHistoryBuilder(stores=0, run=run)
     if sign in CLIENT_SIGNS:
         services = {host: {"sid": sid, "role": "service", "used_by": []} for sid, host in enumerate(("api", "lb"), 20)}
@@ -286,7 +288,7 @@ def test_what_only_resembles_a_sign_does_not_count(
 
 
 def test_the_nemesis_and_the_checker_know_the_same_signs() -> None:
-    assert {sign.key for sign in Sign} == set(EVIDENCE_CHECKS)
+    assert {sign.key for sign in (*Sign, *LeaseSign, *ClientSign, *PodSign)} == set(EVIDENCE_CHECKS)
 
 
 def test_each_occurrence_counts_once_and_only_with_a_verified_fault(tmp_path: Path) -> None:

@@ -147,7 +147,9 @@ def is_refused(row: Row, deployment: str) -> bool:
     """Whether the fault must be refused without any effect.  The suite `vms` tests `host-clock`."""
     if deployment == "attached":
         kills_one_program = row.type == "kill" and "process" in row.params
-        return bool(FAULT_TYPES[row.type].not_attached) or row.type in ("host-clock", "step-down") or kills_one_program
+        return (
+            bool(FAULT_TYPES[row.type].needs_own_server) or row.type in ("host-clock", "step-down") or kills_one_program
+        )
     return row.type == "host-clock"
 
 

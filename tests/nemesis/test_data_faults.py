@@ -72,9 +72,9 @@ def test_the_time_of_a_copy_is_scaled_with_the_lease() -> None:
         majority_at_s=7.0,
         full_recovery_at_s=8.0,
         faults=(restore,),
-        lease_time_s=4.0,
+        time_unit_s=4.0,
     )
-    assert copy_times(schedule.for_lease(1.0).faults) == [1.0]
+    assert copy_times(schedule.in_units_of(1.0).faults) == [1.0]
 
 
 def test_the_evidence_becomes_words_unless_it_is_malformed() -> None:

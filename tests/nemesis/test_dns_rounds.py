@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS, DNS_FAULT_TYPES, MOVE, affordable
-from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, FaultSpec, default_fault_types
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule, mistakes
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.plugins.leases.nemesis.generation import default_lease_limit_s
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles, usual_candidate_faults, usual_store_faults
 from tests.support.generated_schedules import generate, generate_for_lease
 
 JVM = {"nxdomain": 10.0, "servfail": 10.0, "timeout": 20.0, "slow": 20.0, "stale": 30.0}
@@ -23,8 +23,8 @@ def among_servers(seed: int, duration_s: float = 240.0, **options: Any) -> Sched
 
 
 def for_a_lease(seed: int, **options: Any) -> Schedule:
-    roles = LeaseRoles(1, 3, default_fault_types(DefaultUse.STORES), default_fault_types(DefaultUse.CANDIDATES))
-    return generate_for_lease(seed, roles, generator.default_lease_limit_s(4.0), **options)
+    roles = LeaseRoles(1, 3, usual_store_faults(), usual_candidate_faults())
+    return generate_for_lease(seed, roles, default_lease_limit_s(4.0), **options)
 
 
 def dns_faults(schedule: Schedule) -> list[FaultSpec]:

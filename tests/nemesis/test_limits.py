@@ -55,7 +55,7 @@ def hit(limits: Limits, generated: Schedule, leaders: list[str]) -> list[set[str
 def test_a_generated_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_down(seed: int) -> None:
     limits = Limits(max_down=1, never=("n3",))
     accepted, _ = within(
-        generate(seed, 5, fault_types=["kill", "pause", "partition", "delay", "cold-start"]), limits, FIVE
+        generate(seed, 5, fault_types=["kill", "pause", "partition", "delay", "cold-start"]), limits, ClusterView(FIVE)
     )
     assert accepted.faults
     hit_hosts = hit(limits, accepted, ["n1", "n3", "n5"])
@@ -65,22 +65,25 @@ def test_a_generated_schedule_hits_nobody_who_is_protected_and_no_more_than_may_
 
 def test_a_fault_goes_too_if_it_hits_more_servers_without_the_one_that_it_refers_to() -> None:
     faults = FaultSpec("f1", "kill", 4.0, 1.0, "followers"), FaultSpec("f2", "kill", 6.0, 1.0, "all except @f1")
-    assert within(schedule(*faults), Limits(max_down=1), FIVE)[1].keys() == {"f1", "f2"}
-    assert within(schedule(*faults), Limits(max_down=4), FIVE)[1] == {}
+    assert within(schedule(*faults), Limits(max_down=1), ClusterView(FIVE))[1].keys() == {"f1", "f2"}
+    assert within(schedule(*faults), Limits(max_down=4), ClusterView(FIVE))[1] == {}
 
 
 @pytest.mark.parametrize("max_down", [1, 5])
 def test_only_scenarios_are_generated_that_keep_to_the_limit_as_a_whole(max_down: int) -> None:
     generated = generate(1, 5, fault_types=["kill", "partition"], max_down=max_down)
     names = {fault.id: fault.scenario.partition(".")[0] for fault in generated.faults}
-    assert {names[fault] for fault in within(generated, Limits(max_down), FIVE)[1]} <= {"", "random-faults"}
+    assert {names[fault] for fault in within(generated, Limits(max_down), ClusterView(FIVE))[1]} <= {
+        "",
+        "random-faults",
+    }
     assert "failover" in names.values()
     assert ("stale-voter" in names.values()) == (max_down == 5)
 
 
 def test_without_limits_nothing_is_left_out() -> None:
     generated = generate(7, 5)
-    assert within(generated, NO_LIMITS, FIVE) == (generated, {})
+    assert within(generated, NO_LIMITS, ClusterView(FIVE)) == (generated, {})
 
 
 def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_protected() -> None:
@@ -185,8 +188,10 @@ def test_a_schedule_says_of_each_fault_why_it_cannot_keep_to_the_limits() -> Non
         FaultSpec("f4", "kill", 16.0, 4.0, "leader"),
         FaultSpec("f5", "pause", 17.0, 1.0, "leader"),
     )
-    assert within(schedule(*faults), Limits(never=("n4",)), FIVE)[1] == {"f1": "`never` protects n4 from faults"}
-    assert within(schedule(*faults), Limits(max_down=1), FIVE)[1] == {
+    assert within(schedule(*faults), Limits(never=("n4",)), ClusterView(FIVE))[1] == {
+        "f1": "`never` protects n4 from faults"
+    }
+    assert within(schedule(*faults), Limits(max_down=1), ClusterView(FIVE))[1] == {
         "f3": "n1, n3 and n5 would be down or degraded at the same time, but max_down is 1",
         "f5": "together with overlapping faults, 2 servers could be down or degraded at the same time",
     }

@@ -12,12 +12,13 @@ from onethrone.nemesis.faults import DefaultUse, default_fault_types
 from onethrone.nemesis.pairs import DURING, FAMILIES, PAIRS, least_tried, possible_pairs
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.script import SUPPORTING, Context, Primary, ScenarioScript
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.plugins.leases.nemesis.generation import lease_context
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles, usual_candidate_faults, usual_store_faults
 
 VOTERS = Context(3, default_fault_types(DefaultUse.SERVERS | DefaultUse.DURABLE), SUPPORTING, detect_s=2.0)
 PRIMARY = VOTERS._replace(servers=2, primary=Primary(coordinators=3), detect_s=20.0)
-ROLES = LeaseRoles(1, 3, default_fault_types(DefaultUse.STORES), default_fault_types(DefaultUse.CANDIDATES))
-LEASE = Context.of_lease(ROLES, 4.0)
+ROLES = LeaseRoles(1, 3, usual_store_faults(), usual_candidate_faults())
+LEASE = lease_context(ROLES, 4.0)
 
 
 @pytest.mark.parametrize("context", [VOTERS, PRIMARY, LEASE], ids=["voters", "primary", "lease"])
@@ -61,7 +62,7 @@ def test_the_pairs_of_a_lock_test_use_the_roles_and_fault_types_that_it_has() ->
     possible = possible_pairs(LEASE)
     assert "clock-coordinators-with-partition-leader" in possible
     assert "clock-leader-with-partition-same" not in possible
-    assert not any("coordinators" in name for name in possible_pairs(Context.of_lease(ROLES._replace(stores=0), 4.0)))
+    assert not any("coordinators" in name for name in possible_pairs(lease_context(ROLES._replace(stores=0), 4.0)))
     faults = PAIRS["pause-leader-with-crash-others"].scenario.generate(ScenarioScript(random.Random(1), LEASE))
     assert [fault.targets for fault in faults] == ["working", "candidates except @s1"]
 

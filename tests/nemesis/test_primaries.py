@@ -92,7 +92,10 @@ def test_max_down_holds_for_members_and_services_separately(faults: list[tuple[s
         FaultSpec(f"f{n}", fault_type, 1, 1, targets, shape) for n, (fault_type, targets, shape) in enumerate(faults)
     ]
     schedule = Schedule.fault_phase_only(lines, servers=2, end_s=3)
-    assert bool(within(schedule, Limits(1), MEMBERS, services=VIEW.services, coordinators=STORE)[1]) == refused
+    assert (
+        bool(within(schedule, Limits(1), ClusterView(MEMBERS, services=VIEW.services, coordinators=STORE))[1])
+        == refused
+    )
 
 
 # ---- fault phases ----------------------------------------------------------------------------------------------------

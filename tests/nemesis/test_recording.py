@@ -13,11 +13,12 @@ from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.schedule_cursor import START, STOP, entries
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.leases.nemesis.view import CandidateView
 
 HOSTS = ("n1", "n2", "n3", "n4", "n5")
 EMPTY = Schedule.fault_phase_only(servers=5, seed=1)
 LED = ClusterView(HOSTS, leader="n1")
-LEASED = ClusterView(HOSTS, leader="n1", candidates=("n4", "n5"), working=("n4",), waiting=("n5",))
+LEASED = CandidateView(HOSTS, leader="n1", candidates=("n4", "n5"), working=("n4",), waiting=("n5",))
 
 
 def record(view: ClusterView, *steps: str, chosen: list[tuple[str, ...]] | None = None) -> Schedule:

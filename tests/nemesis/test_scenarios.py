@@ -8,26 +8,26 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from onethrone.declarations.scenarios import ScenarioNames
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
-from onethrone.nemesis.scenarios import LONG_PARTITION_S, SCENARIOS, Among, Scenario, Sign, scenario
+from onethrone.nemesis.scenario import SCENARIO_SETS, Scenario, ScenarioSet, scenario
+from onethrone.nemesis.scenarios import CORE_SCENARIOS, LONG_PARTITION_S, SCENARIOS, Sign
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor, entries, timed
 from onethrone.nemesis.script import (
-    AGAINST_CLIENTS,
     CRASH,
     ELECTED,
     LOOKING,
     PARTITION,
     SUPPORTING,
-    ApplicationRoute,
     Context,
     Primary,
     ScenarioScript,
 )
-from onethrone.plugins.kubernetes.nemesis.pod_faults import PodTraits
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
-from tests.support.generated_schedules import generate
+from onethrone.plugin import Plugin
+from tests.support.generated_schedules import check_chosen_scenario, generate
+from tests.support.plugins import installed_plugins
 
 EVENTS = (LOOKING, ELECTED, "snapshot")
 FULL = Context(3, default_fault_types(DefaultUse.SERVERS | DefaultUse.DURABLE), SUPPORTING, EVENTS, detect_s=2.0)
@@ -56,24 +56,12 @@ def test_a_generated_schedule_is_valid_and_has_only_the_allowed_fault_types(
     assert sum(fault.for_s is None for fault in generated.faults) <= (servers - 1) // 2
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize("name", CORE_SCENARIOS)
 def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
     context = FULL._replace(servers=5, fault_types=[*FULL.fault_types, *SCENARIOS[name].introduces])
-    if SCENARIOS[name].tests_clients:
-        route = ApplicationRoute(proxies=("lb",) if name == "restarted-proxy" else ())
-        context = context._replace(supporting=SUPPORTING + AGAINST_CLIENTS, application=route)
     primary = Primary(3, agent="a", ineligible=("n2",), needs_replicas_s=5.0)
     context = context if SCENARIOS[name].suits(context) else context._replace(servers=2, primary=primary)
-    if SCENARIOS[name].among == Among.CANDIDATES:
-        fault_types = default_fault_types(DefaultUse.STORES)
-        context = Context.of_lease(LeaseRoles(3, 3, fault_types, fault_types, store_detect_s=5.0), 2.0)
-    if SCENARIOS[name].among == Among.PODS:
-        context = Context(3, PodTraits().default_fault_types, pods=PodTraits())
-    generated = generator.generate(1, context, 40.0, chosen=[name])
-    assert names(generated)[0] == name
-    assert set(names(generated)) <= {name, "random-faults"}
-    for schedule in (generated, generated.stretched(0.2), generated.only(generated.faults[1::2])):
-        parse(schedule.to_json())
+    check_chosen_scenario(name, context)
 
 
 def test_every_scenario_comes_once_before_any_comes_twice_and_some_overlap() -> None:
@@ -121,16 +109,26 @@ def test_an_impossible_scenario_names_what_it_needs() -> None:
         generate(1, 3, chosen=["power-cut-in-sync"])
 
 
-def test_a_scenario_is_one_function(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(SCENARIOS, "restart-of-all", SCENARIOS["failover"])  # so that it is removed afterwards
-
+def test_a_scenario_is_one_function_and_only_runs_with_its_plugin() -> None:
     @scenario(Sign.FAILOVER)
     def restart_of_all(script: ScenarioScript) -> None:
         """All servers crash at once."""
         script.hit(CRASH, "all", 0.5)
 
     assert isinstance(restart_of_all, Scenario)
-    assert "restart-of-all" in names(generate(1, 3, 300.0))
+    added, before = ScenarioSet(), generator.generate(1, FULL, 400.0)
+    added.scenarios = {restart_of_all.name: restart_of_all}
+    declared = ScenarioNames(lambda: added, scenarios=("restart-of-all",))
+    with installed_plugins(Plugin(name="restarts", summary="", scenarios=(declared,))):
+        assert SCENARIOS["restart-of-all"] is restart_of_all
+        assert generator.generate(1, FULL, 400.0) == before
+        assert "restart-of-all" in names(generator.generate(1, FULL._replace(plugins=("restarts",)), 400.0))
+
+
+def test_each_plugin_declares_the_names_of_its_scenarios_and_targets() -> None:
+    for _, declared in SCENARIO_SETS.installed():
+        assert list(declared.scenarios) == list(declared.load().scenarios)
+        assert [name.word for name in declared.targets] == list(declared.load().targets)
 
 
 @pytest.mark.parametrize("limit_s", range(34, 74, 7))

@@ -13,6 +13,7 @@ from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
+from onethrone.plugins.leases.nemesis.view import CandidateView
 
 HOSTS = ("n1", "n2", "n3", "db-4")
 VIEW = ClusterView(HOSTS, leader="n2", aimed={"f1": ("n3", "n1"), "f2": ("n2",)})
@@ -106,7 +107,7 @@ def test_hosts_and_words_for_a_lease_are_found_inside_lists() -> None:
 
 def test_a_reference_exposes_only_the_role_of_its_fault() -> None:
     schedule = kills("working", "@f1")
-    assert schedule.hosts_exposed("kill", ClusterView(HOSTS, candidates=("n2", "n3"))) == {"n2", "n3"}
+    assert schedule.hosts_exposed("kill", CandidateView(HOSTS, candidates=("n2", "n3"))) == {"n2", "n3"}
 
 
 @pytest.mark.parametrize(
@@ -167,4 +168,4 @@ def test_a_fault_phase_that_ends_early_leaves_no_reference_to_a_round_that_did_n
 
 @pytest.mark.parametrize(("second", "refused"), [("@f1", []), ("leader", ["f2"]), ("follower except @f1", ["f2"])])
 def test_two_faults_of_the_same_server_count_once_against_max_down(second: str, refused: list[str]) -> None:
-    assert list(within(kills("leader", second), Limits(max_down=1), HOSTS)[1]) == refused
+    assert list(within(kills("leader", second), Limits(max_down=1), ClusterView(HOSTS))[1]) == refused

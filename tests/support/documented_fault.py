@@ -9,8 +9,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import ModuleType
 
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, fault_types_in, register
+from onethrone.extension import Named
+from onethrone.nemesis.faults import fault_types_in, fault_types_of
+from onethrone.plugin import Plugin
 from tests.support.paths import ROOT
+from tests.support.plugins import installed_plugins
 
 PAGE = ROOT / "docs" / "writing-a-fault.md"
 FAULT_TYPE_SOURCE, ACTION = re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
@@ -19,16 +22,14 @@ FAULT_TYPE_SOURCE, ACTION = re.findall(r"```python\n(.*?)```", PAGE.read_text(en
 @contextmanager
 def registered_fault_type(source: str = FAULT_TYPE_SOURCE) -> Iterator[str]:
     """Register the fault type in this source for the duration of the block, and yield its name."""
-    module, backends = ModuleType("written"), dict(BACKENDS)
+    module = ModuleType("written")
     exec(compile(source, str(PAGE), "exec"), vars(module))
     [fault_type] = fault_types_in(module)
-    register(fault_type)
-    try:
+    with installed_plugins(
+        Plugin(name="routes", summary="", fault_types=(Named(fault_type.name, lambda: fault_type),))
+    ):
+        fault_types_of(["routes"])
         yield fault_type.name
-    finally:
-        del FAULT_TYPES[fault_type.name]
-        BACKENDS.clear()
-        BACKENDS.update(backends)
 
 
 def checkout_with_the_fault_type(folder: Path) -> Path:

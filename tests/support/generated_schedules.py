@@ -7,8 +7,9 @@ from typing import Any
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import default_fault_types
-from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.script import Context
+from onethrone.plugins.leases.nemesis.generation import lease_context
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 
 
@@ -28,4 +29,14 @@ def generate(
 
 def generate_for_lease(seed: int, roles: LeaseRoles, duration_s: float, **context: Any) -> Schedule:
     """A schedule for a lease test with a lease of 4 s.  `context` has further fields of `Context`."""
-    return generator.generate(seed, Context.of_lease(roles, 4.0)._replace(**context), duration_s)
+    return generator.generate(seed, lease_context(roles, 4.0)._replace(**context), duration_s)
+
+
+def check_chosen_scenario(name: str, context: Context) -> None:
+    """Asserts that a scenario can be chosen, and that its schedule stays valid when it is scaled or cut down."""
+    generated = generator.generate(1, context, 40.0, chosen=[name])
+    used = [fault.scenario.partition(".")[0] for fault in generated.faults if fault.scenario]
+    assert used[0] == name
+    assert set(used) <= {name, "random-faults"}
+    for schedule in (generated, generated.stretched(0.2), generated.only(generated.faults[1::2])):
+        parse(schedule.to_json())

@@ -28,9 +28,11 @@ from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.fault_types.interface import PORT, Param, When
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
-from onethrone.nemesis.generator import CLIENT_BASIC
-from onethrone.nemesis.scenarios import SCENARIOS, Among
+from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.nemesis.script import Among
+from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
 from onethrone.plugins.compose import knowledge
+from onethrone.plugins.kubernetes.nemesis.pod_scenarios import POD_SCENARIOS
 from onethrone.plugins.leases.systems import stores
 from onethrone.plugins.system_files.catalog import descriptions
 from tests.support.paths import ROOT
@@ -59,23 +61,19 @@ def tables() -> dict[str, list[Row]]:
             (f"`{fault_type.name}`", fault_type.doc, fault_type.needs, _params(fault_type.params))
             for _, fault_type in sorted(FAULT_TYPES.items())
         ],
-        "| target | which servers |": _first_lines(targets.TARGETS),
+        "| target | which servers |": _first_lines({name: word.choose for name, word in targets.TARGETS.items()}),
         "| shape | which links |": _first_lines(grudges.SHAPES),
         "| field of `when` | meaning |": [(f"`{name}`", doc + _when_bounds(name)) for name, doc in WHEN_FIELDS.items()],
         "| scenario | what happens |": [
-            (f"`{one.name}`", one.doc)
-            for one in SCENARIOS.values()
-            if Among.VOTERS in one.among and not one.tests_clients
+            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if Among.VOTERS in one.among and not one.lacks
         ],
         "| scenario | what happens to a primary |": [
             (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.REPLICAS
         ],
         "| scenario | what happens in a lease test |": [
-            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.CANDIDATES
+            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.OTHER
         ],
-        "| scenario | what happens on Kubernetes |": [
-            (f"`{one.name}`", one.doc) for one in SCENARIOS.values() if one.among == Among.PODS
-        ],
+        "| scenario | what happens on Kubernetes |": [(f"`{one.name}`", one.doc) for one in POD_SCENARIOS.values()],
         "| scenario | what happens to your application |": [(f"`{one.name}`", one.doc) for one in CLIENT_BASIC],
         "| guarantee | statement | violation codes |": list(_guarantees()),
         "| rule | kind | effect | when it applies |": list(_gap_rules()),

@@ -25,7 +25,6 @@ from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
-from onethrone.nemesis.fault_types.backends import POD
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 
 ALL = "All systems"
@@ -172,7 +171,7 @@ def _untested_faults(planned: Collection[str], covered: Coverage) -> Iterator[_I
         fault_type
         for fault_type in FAULT_TYPES
         if fault_type not in covered.faults and not FAULT_TYPES[fault_type].is_load
-        if fault_type in planned or POD not in FAULT_TYPES[fault_type].backends
+        if fault_type in planned or not any(backend.off_platform for backend in FAULT_TYPES[fault_type].backends)
     ]
     yield from (("fault", fault_type, _NO_EFFECT) for fault_type in missing if fault_type in covered.refused)
     missing = [fault_type for fault_type in missing if fault_type not in covered.refused]

@@ -10,10 +10,10 @@ from onethrone.harness.campaign.planning.plan import HOSTS_CANNOT, CampaignPlan,
 from onethrone.harness.campaign.planning.rotation import combinations
 from onethrone.harness.campaign.planning.swarm import PAIRS_PER_SCENARIO, takes_long
 from onethrone.harness.plan import thresholds
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of, time_limit_s
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, plugins_of, system_of, time_limit_s
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.nemesis.fault_types.backends import POWER
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
+from onethrone.nemesis.faults import FAULT_TYPES, backends_of
 from onethrone.nemesis.member_rounds import SPARES
 from onethrone.nemesis.scenarios import random_faults
 from onethrone.nemesis.schedule import ScheduleError
@@ -121,5 +121,5 @@ def _assumed_capabilities(plan: CampaignPlan, run: Plan) -> run_schedule.Capabil
         POWER,
         *(backend for fault_type in plan.hosts.unsupported_faults for backend in FAULT_TYPES[fault_type].backends),
     }
-    host = {name: HOSTS_CANNOT if backend in lacking else "" for name, backend in BACKENDS.items()}
+    host = {name: HOSTS_CANNOT if backend in lacking else "" for name, backend in backends_of(plugins_of(run)).items()}
     return run_schedule.usable_capabilities(dict.fromkeys(host_names(run), host), system_of(run), run)

@@ -74,7 +74,7 @@ from onethrone.harness.systems.interface import SystemSettings
 from onethrone.harness.util.formats import durations, toml
 from onethrone.harness.util.formats.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.nemesis import member_rounds
-from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types, fault_type_hint
+from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types, fault_type_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.node import bugs
 from onethrone.plugins.applications.plan import checks as application_checks
@@ -82,6 +82,7 @@ from onethrone.plugins.applications.plan import files as application_files
 from onethrone.plugins.applications.plan.schema import ApplicationPlan
 from onethrone.plugins.kubernetes.campaign import campaign_document
 from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
+from onethrone.plugins.leases.nemesis.lease_roles import usual_candidate_faults
 
 PLAN = "campaign.toml"
 """The plan in a campaign's folder."""
@@ -526,9 +527,7 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         if system.profile().lease and _has_default_fault_sets(plan):
             why = "not supported by every candidate program; to try anyway, list it in [fault_sets]"
             not_for_candidates = [
-                fault_type
-                for fault_type in default_fault_types()
-                if DefaultUse.CANDIDATES not in FAULT_TYPES[fault_type].default_use
+                fault_type for fault_type in default_fault_types() if fault_type not in usual_candidate_faults()
             ]
             reasons = dict.fromkeys(not_for_candidates, why) | reasons
     if run.kubernetes.enabled:

@@ -141,7 +141,7 @@ def _weight(name: str, has_fast_variant: bool) -> float:
     It is below 1 for scenarios that test clients, and for race scenarios if the target also runs with shortened
     timeouts (`has_fast_variant`). Otherwise it is 1.
     """
-    if SCENARIOS[name].tests_clients:
+    if SCENARIOS[name].is_essential:
         return CLIENTS
     return RACE if has_fast_variant and SCENARIOS[name].is_race else 1
 

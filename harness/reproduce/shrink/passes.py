@@ -18,7 +18,7 @@ from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.membership_validation import impossible, voters_to_keep
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import timed
-from onethrone.nemesis.targets import APPLICATION, REPORTER
+from onethrone.nemesis.targets import REPORTER, selects_clients
 
 FAULT_MIN_S = 0.05
 WARM_UP_S = 1.0
@@ -287,7 +287,7 @@ def fault_types(schedule: Schedule, id_: str) -> Steps:
     kept. So are faults on the application's connections, because a simpler type would kill or pause the application.
     """
     old = fault_by_id(schedule, id_)
-    if FAULT_TYPES[old.type].changes_members or old.targets == APPLICATION:
+    if FAULT_TYPES[old.type].changes_members or selects_clients(old.targets):
         return
     simpler = [
         fault_type for fault_type in FAULT_TYPES.values() if fault_type.simplicity < FAULT_TYPES[old.type].simplicity

@@ -103,7 +103,7 @@ class HostSearch:
         See `shrink_on_hosts` for the arguments.
         """
         self._time_unit_s, self._keeps_cause = shrink_limits(plan)
-        schedule = schedule.for_lease(self._time_unit_s) if self._time_unit_s else schedule
+        schedule = schedule.in_units_of(self._time_unit_s) if self._time_unit_s else schedule
         self._plan, self._original, self._guarantees, self._folder = plan, schedule, guarantees, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
         self._codes = suspects.codes if self._keeps_cause else frozenset()

@@ -7,7 +7,6 @@ plug-in supplies its rules through `Activity.election_rules`.
 Example:
 
     rules = rules_of(system)
-    schedule = rules.generate(plan, capabilities, run_value, limits)
     watch = rules.watch(recorder, monitor, run_op)
 """
 
@@ -15,7 +14,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -31,9 +30,6 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.nemesis.limits import Limits
-from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.script import Impossible
 
 
 class RunWatch:
@@ -98,40 +94,6 @@ class NoContenderLed(UsageError):
 
 class ElectionRules(Protocol):
     """The steps of a run that depend on the kind of election, for one system."""
-
-    def generate(
-        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any], limits: Limits
-    ) -> Schedule:
-        """Generates a schedule from the plan's seed.
-
-        Args:
-            plan: The plan, with the fault types to pick from and the time limit.
-            capabilities: The available fault back ends of each host.
-            run: The value of the `run` op.
-            limits: The limits on faults. The caller removes any faults that still exceed them.
-
-        Raises:
-            ScheduleError: The time is too short, or no fault is possible.
-        """
-
-    def scenarios(
-        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
-    ) -> dict[str, Impossible | None]:
-        """Maps each scenario to what it lacks, or to None if it is possible. See `generate` for the arguments."""
-
-    def pairs(
-        self, plan: Plan, capabilities: Mapping[str, Collection[str]], run: Mapping[str, Any]
-    ) -> dict[str, float]:
-        """Maps the name of each fault pair that can be generated to its weight. Higher weights are picked sooner.
-
-        `capabilities` has the available fault back ends of each host, and `run` is the value of the `run` op.
-        """
-
-    def weaknesses(self, schedule: Schedule, run: Mapping[str, Any]) -> Iterator[str]:
-        """Yields a warning for each part of a written schedule that cannot prove anything."""
-
-    def describe_untried(self, generated: Schedule) -> str | None:
-        """Returns a note about what the generated schedule leaves untested, or None if there is nothing to say."""
 
     def describe_start(self) -> str:
         """Returns the progress message to show once the servers have been started."""

@@ -12,7 +12,7 @@ from onethrone.harness.hosts import reboots
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.plan import latency
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, plugins_with
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults.loads import Loads
@@ -26,10 +26,7 @@ from onethrone.harness.systems.interface import System
 from onethrone.nemesis.fault_types.backends import SNAPSHOTS
 from onethrone.nemesis.fault_types.interface import POWER_COMMAND
 from onethrone.nemesis.fault_types.load import WORKLOAD
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, Request, When
-
-CLOCK_ACTIONS = {fault_type.request["do"] for fault_type in FAULT_TYPES.values() if fault_type.effect == "clock"}
-"""The requests that change a host's clock, after which the timestamps in its server's log may be wrong."""
+from onethrone.nemesis.faults import Request, When, backends_of, fault_types_of
 
 ANSWER_S = 10.0
 """Seconds that a host gets to answer a triggered fault, in addition to the wait for the trigger."""
@@ -57,10 +54,16 @@ class FaultRouter:
         self._installation = installation
         self._injectors = injectors
         self.send_to_injectors: Callable[[Mapping[str, Request], float], dict[str, InjectorAnswer]] = injectors.send_all
-        """Sends one step of a fault. On Kubernetes, this is replaced so that faults follow pods."""
+        """Sends one step of a fault. A platform whose hosts come and go replaces this."""
         self._intake = intake
         self._monitor = monitor
         self._system = system
+        plugins = plugins_with(plan, system)
+        self._backends = backends_of(plugins)
+        self._clock_actions = {
+            each.request["do"] for each in fault_types_of(plugins).values() if each.effect == "clock"
+        }
+        """The requests that change a host's clock, after which the timestamps in its server's log may be wrong."""
         self._latency = latency.as_fault(plan.nemesis, cluster.servers)
         self.power = PowerFaults(
             cluster, injectors, plan.nemesis.heal_after_s, self._on_power_loss, reboot, self._log_tails
@@ -71,7 +74,7 @@ class FaultRouter:
 
     def prepare_backends(self, deadline_s: float) -> None:
         """Sets up the back ends that this run's faults will use, before any server starts. Raises HostError."""
-        for backend in BACKENDS.values():
+        for backend in self._backends.values():
             if backend.prepare and (hosts := self._cluster.hosts_with(backend)):
                 paths = {
                     host: f"{self._installation.directory}/{self._installation.servers[host].data_dir}"
@@ -118,7 +121,7 @@ class FaultRouter:
             return self.loads.send_all(requests)
         if self.moves.handles(requests):
             return self.moves.send_all(requests, deadline_s)
-        self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
+        self._intake.skewed |= {host for host, request in requests.items() if request["do"] in self._clock_actions}
         requests = {host: self.rejoin_checks.with_outcome(host, request) for host, request in requests.items()}
         answers = self.send_to_injectors(requests, deadline_s)
         for host, answer in answers.items():
@@ -129,7 +132,7 @@ class FaultRouter:
 
     def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, InjectorAnswer]:
         """Tells each host to apply its request when its server logs the trigger event. See `Injectors.send_armed`."""
-        self._intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
+        self._intake.skewed |= {host for host, request in requests.items() if request["do"] in self._clock_actions}
         timing = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
         armed = {}
         for host, request in requests.items():
@@ -141,7 +144,7 @@ class FaultRouter:
     def _completed(self, host: str, request: Request) -> Request:
         """Returns the request with run-specific details added: the back end, the release, or the client ports."""
         for name in request.get("backends", ()):
-            if host in self._cluster.hosts_with(BACKENDS[name]):
+            if host in self._cluster.hosts_with(self._backends[name]):
                 request = {**request, "backend": name}
                 break
         if request["do"] == "upgrade":
@@ -157,7 +160,7 @@ class FaultRouter:
     def _client_access(self, host: str) -> dict[str, Any]:
         """Returns what an injector needs to block a server's clients: the client ports and the server's user.
 
-        The addresses of all servers except lease candidates are listed as `spared`, because servers may use the same
+        The addresses of all servers except contenders are listed as `spared`, because servers may use the same
         ports.
         """
         profile, server = self._system.profile(), self._installation.servers[host]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from onethrone.harness import HarnessError
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schema import is_default_pod_run, time_limit_s
+from onethrone.harness.plan.schema import time_limit_s
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.phases.context import RunContext
@@ -16,6 +16,7 @@ from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
+from onethrone.harness.runs.scheduling.rules import schedule_rules, time_slack
 from onethrone.harness.runs.servers.releases import Releases, check_same_guarantees
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.workloads.workers import Workload
@@ -134,7 +135,7 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         always_awaits_recovery=context.run_op.kubernetes,
         # We would never see a lost pod start, and so would wait for the kubelet again and again.
         has_lost_control=lambda: context.run_op.kubernetes and bool(context.deployment.intake.errors),
-        fills_time_limit=not is_default_pod_run(plan),
+        fills_time_limit=time_slack(plan, context.system) == 1,
     )
 
 
@@ -160,7 +161,7 @@ def _log_untried_faults(context: RunContext, schedule: Schedule, already_logged:
     """
     line = ""
     if not (context.plan.nemesis.schedule or context.plan.nemesis.scenarios):
-        line = context.rules.describe_untried(schedule) or ""
+        line = schedule_rules(context.plan, context.system).describe_untried(schedule) or ""
     if line != already_logged:
         context.progress.log(line)
     return line
@@ -171,7 +172,11 @@ def _show_time_left(context: RunContext, schedule: Schedule) -> contextlib.Abstr
     progress = context.progress
     if progress.terminal is not None:
         return contextlib.nullcontext()
-    usually_s = time_limit_s(context.plan, context.system) if is_default_pod_run(context.plan) else schedule.expected_s
+    usually_s = (
+        time_limit_s(context.plan, context.system)
+        if time_slack(context.plan, context.system) > 1
+        else schedule.expected_s
+    )
     return progress.working("running the schedule", usually_s=usually_s)
 
 

@@ -14,55 +14,60 @@ from typing import Any
 from msgspec.structs import replace
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, roles_of
+from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, plugins_with, roles_of
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.services import WithServices
 from onethrone.nemesis import SEED_MAX, generator, scenarios, target_lists
+from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.fault_types.backends import CLIENTS
 from onethrone.nemesis.fault_types.interface import ENDLESS_S
 from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.fault_types.new_address import LATE_S
 from onethrone.nemesis.faults import (
-    BACKENDS,
     CONVERGED,
     FAULT_TYPES,
     FaultError,
     FaultSpec,
+    backends_of,
     check,
     conflicts,
     fault_type_hint,
 )
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.recording import Recording
+from onethrone.nemesis.scenario import scenario_sets
 from onethrone.nemesis.schedule import SERVERS_MIN, Schedule
 from onethrone.nemesis.targets import REPORTER, SPARE, TARGETS, ClusterView
-from onethrone.plugins.leases.nemesis import lease_scenarios
 
 UNANNOUNCED = "this fault type must be set up before the servers start"
-SYMBOLIC_TARGETS = tuple(word for word in TARGETS if word != REPORTER)
-"""The symbolic targets that a test may use, such as "leader"."""
 TURN = 4
 """The default time per server in a multi-part fault, as a multiple of the system's `detect_s`."""
 
 
-def _announced(fault_types: Collection[str], capabilities: Mapping[str, str]) -> dict[str, str]:
+def _announced(
+    fault_types: Collection[str], capabilities: Mapping[str, str], plugins: Collection[str]
+) -> dict[str, str]:
     """Returns a host's capabilities, with a back end marked unavailable if it needs setup that no `fault_types` use."""
     used = {FAULT_TYPES[fault_type].backend_on(capabilities) for fault_type in fault_types if fault_type in FAULT_TYPES}
-    unprepared = {name for name, backend in BACKENDS.items() if backend.is_prepared and backend not in used}
+    unprepared = {name for name, backend in backends_of(plugins).items() if backend.is_prepared and backend not in used}
     return {name: why or (UNANNOUNCED if name in unprepared else "") for name, why in capabilities.items()}
 
 
-_LIVE_SCENARIOS = tuple(
-    name
-    for name, scenario in scenarios.SCENARIOS.items()
-    if scenario.introduces
-    or scenario in (scenarios.random_faults, scenarios.failover, *generator.PRIMARY_BASIC, *lease_scenarios.BASIC)
-)
-"""The scenarios that a live cluster's random faults may use.
+def _live_scenarios(plugins: Collection[str]) -> tuple[str, ...]:
+    """Returns the scenarios that a live cluster's random faults may use.
 
-Long and triggered scenarios are excluded, because a test may stop the faults at any moment and has its own clients.
-"""
+    Long and triggered scenarios are excluded, because a test may stop the faults at any moment and has its own clients.
+    """
+    suitable = [scenarios.random_faults, scenarios.failover, *generator.PRIMARY_BASIC]
+    suitable += [each for added in scenario_sets(plugins) for each in added.live_scenarios]
+    return tuple(name for name, each in scenarios.scenarios_of(plugins).items() if each.introduces or each in suitable)
+
+
+def _is_symbolic(target: str) -> bool:
+    """Returns True for a target word that a test may use, such as "leader"."""
+    return target in TARGETS and target != REPORTER
 
 
 class LiveFaults:
@@ -80,20 +85,21 @@ class LiveFaults:
         self.profile = profile = system.profile()
         self.prepare: Callable[[Sequence[FaultSpec]], None] = lambda faults: None
         self._system = system
+        self._plugins = plugins_with(plan, system)
         self._ensemble = ensemble
         self._hosts = host_names(plan)
         self._roles = roles_of(plan, system)
         self._whole = WithServices(system, self._roles.services)
-        self.capabilities = {host: _announced(plan.nemesis.faults, own) for host, own in capabilities.items()}
+        self.capabilities = {
+            host: _announced(plan.nemesis.faults, own, self._plugins) for host, own in capabilities.items()
+        }
         if plan.workload.custom_client:
             for own in self.capabilities.values():
                 own[CLIENTS.name] = "a custom workload runs in the test process, where the controller cannot control it"
-        lease_s = profile.lease_time_s
+        unit_s = schedule_rules(plan, system).time_unit_s
         learners = {*ensemble.observers, *profile.roles.learners}
-        servers = max(len(self._hosts) - len(learners), 0 if lease_s or profile.replication else SERVERS_MIN)
-        empty = replace(
-            Schedule.fault_phase_only(servers=servers, seed=plan.seed), until=CONVERGED, lease_time_s=lease_s
-        )
+        servers = max(len(self._hosts) - len(learners), 0 if unit_s or profile.replication else SERVERS_MIN)
+        empty = replace(Schedule.fault_phase_only(servers=servers, seed=plan.seed), until=CONVERGED, time_unit_s=unit_s)
         self.schedule = Recording(empty).schedule(0.0)
         self.check_fault_types(plan.nemesis.faults)
 
@@ -130,7 +136,7 @@ class LiveFaults:
             raise UsageError(mistake.message, where=fault_type)
         if len(FAULT_TYPES[fault_type].parts(fault, self.schedule.servers)) == 1:
             return replace(fault, for_s=for_s)
-        if text not in SYMBOLIC_TARGETS:
+        if not _is_symbolic(text):
             example = FAULT_TYPES[fault_type].usual_targets
             raise UsageError(
                 f"a {fault_type} is a sequence of faults, each of which picks its own servers",
@@ -190,7 +196,9 @@ class LiveFaults:
         plan = self.plan.replace(
             seed=random.Random(f"storm {self.plan.seed} {number}").randrange(SEED_MAX),
             nemesis=replace(
-                self.plan.nemesis, faults=tuple(fault_types) or self.plan.nemesis.faults, scenarios=_LIVE_SCENARIOS
+                self.plan.nemesis,
+                faults=tuple(fault_types) or self.plan.nemesis.faults,
+                scenarios=_live_scenarios(self._plugins),
             ),
             time=replace(self.plan.time, limit_s=0.0),
         )
@@ -216,7 +224,7 @@ class LiveFaults:
     def _several_parts_s(self) -> float:
         """Returns the default duration in seconds of a multi-part fault, long enough to visit every server."""
         turn_s = max(
-            TURN * self.profile.timing.detect_s, 2 * self.profile.timing.restart_s, 2 * self.schedule.lease_time_s
+            TURN * self.profile.timing.detect_s, 2 * self.profile.timing.restart_s, 2 * self.schedule.time_unit_s
         )
         return round(self.schedule.servers * turn_s, 3)
 
@@ -226,7 +234,7 @@ class LiveFaults:
         Raises UsageError if the target is unknown, or is excluded from all faults.
         """
         hosts = self._roles.hosts
-        if target in SYMBOLIC_TARGETS and target not in self.plan.hosts.names:
+        if _is_symbolic(target) and target not in self.plan.hosts.names:
             return target
         target = target.removeprefix(target_lists.HOST_PREFIX)
         target = target if target in hosts else hosts_of_services(self.plan).get(target, target)
@@ -237,7 +245,8 @@ class LiveFaults:
         if target not in hosts:
             raise UsageError(
                 f"unknown host or target {target!r}",
-                remedy=f"The hosts are {join_names(list(hosts))}. The targets are: {', '.join(SYMBOLIC_TARGETS)}.",
+                remedy=f"The hosts are {join_names(list(hosts))}. "
+                f"The targets are: {', '.join(filter(_is_symbolic, TARGETS))}.",
             )
         return target_lists.name_of(target)
 
@@ -259,3 +268,9 @@ class LiveFaults:
         for fault_type in fault_types:
             if fault_type not in FAULT_TYPES:
                 raise UsageError(f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")
+            if unused := plugins_naming([fault_type]).difference(self._plugins):
+                # The hosts lack its code, and the history would not name it.
+                raise UsageError(
+                    f"{fault_type} belongs to the plug-in {min(unused)!r}, which this cluster does not use",
+                    remedy=f"Declare it when you create the cluster: faults={[*self.plan.nemesis.faults, fault_type]}.",
+                )

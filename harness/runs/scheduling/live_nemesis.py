@@ -50,13 +50,13 @@ from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import DURATION_MAX_S, Schedule
 from onethrone.nemesis.schedule_cursor import PHASE, START, STOP, ScheduleCursor, TimelineEntry
 from onethrone.nemesis.scheduler import CHANGE, Commands, RecordOp
-from onethrone.nemesis.targets import STORE_LEADER, WORKING, hosts_of
+from onethrone.nemesis.targets import STORE_LEADER, hosts_of
 
 ANSWER_MAX_S = 600.0
 """Maximum seconds to wait for a step. Each request to a host has its own, much shorter timeout."""
 CATCH_UP_S = 1.0
 """How often the watch processes new ops while nobody is waiting for it, in seconds."""
-ABOUT_A_LEADER = ("leader", "majority-with-leader", "majority-without-leader", WORKING, STORE_LEADER)
+ABOUT_A_LEADER = ("leader", "majority-with-leader", "majority-without-leader", STORE_LEADER)
 """A request with one of these targets waits until there is a leader."""
 
 
@@ -324,10 +324,11 @@ class LiveNemesis(NemesisDriver):
 
     def _await_targets(self, request: FaultSpec) -> None:
         """Waits for a leader if the request's targets depend on one. Raises HarnessError if none is elected in time."""
-        words = [word for word in target_lists.names(request.targets) if word in ABOUT_A_LEADER]
+        tested = self._monitor.view().alias("leader")
+        words = [word for word in target_lists.names(request.targets) if word in (tested, *ABOUT_A_LEADER)]
         if not words:
             return
-        of_store = bool(self._candidates) and not {"leader", WORKING}.intersection(words)
+        of_store = not {"leader", tested}.intersection(words)
         for _ in range(round(self._rejoins.rejoin_s / POLL_S)):
             has_leader = bool(self._monitor.view().leader) if of_store else self._has_leader(self._monitor)
             if has_leader:

@@ -191,7 +191,7 @@ class NemesisDriver:
         self._settle_s = settle_s
         self._recorder = recorder
         self._monitor = monitor
-        self._candidates = monitor.view().candidates
+        self._has_contenders = bool(monitor.view().contenders)
         self._progress = progress
         self._lock = threading.Lock()
         self.errors: list[str] = []
@@ -281,10 +281,10 @@ class NemesisDriver:
         """Polls the failure watch, so that a run that has already failed can skip its remaining faults.
 
         Does nothing if the schedule's `entry` belongs to no fault, if the run is already stopping, or while a fault is
-        active in a lease test.
+        active in a run with contenders.
         """
-        if self._candidates and self._scheduler.active:
-            return  # a candidate that is paused or down cannot send its work reports, and a check would wait for them
+        if self._has_contenders and self._scheduler.active:
+            return  # a contender that is paused or down cannot send its reports, and a check would wait for them
         if self._failures and self._watch and entry.fault and not self.stopped_early:
             self._failures.poll(self._watch.alarms)
 
@@ -536,8 +536,7 @@ class NemesisDriver:
         return time.monotonic() - started
 
     def _has_leader(self, monitor: ClusterMonitor) -> bool:
-        """Returns True if a server is the leader or, in a lease run, if a candidate is working as leader."""
-        return monitor.leader_under_test() is not None
+        return monitor.view().tested_leader is not None
 
     def _on_due(self, pool: ThreadPoolExecutor, entry: TimelineEntry) -> None:
         """Passes a due entry to the scheduler, and submits the resulting steps to the thread pool."""

@@ -17,11 +17,10 @@ from msgspec.structs import replace
 
 from onethrone.checker import catalog
 from onethrone.checker.conclusions.summary import Untestable
-from onethrone.checker.live.watch import CONVERGED
 from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import CLIENT_TIMEOUT_S, LIMITS
 from onethrone.checker.text.plural import plural
-from onethrone.harness import Message, Option, Text, UsageError, joined
+from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.provision.registry import can_lose_power, is_lab
 from onethrone.harness.plan import (
@@ -41,14 +40,16 @@ from onethrone.harness.plan.checks import (
     why_no_membership,
 )
 from onethrone.harness.plan.hosts import host_spec, spares_of
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import (
     Plan,
     ensemble_of,
     host_names,
-    hosts_of_applications,
     hosts_of_services,
     low_thresholds,
+    named_plugins,
     plugins_of,
+    plugins_with,
     roles_of,
     service_hosts,
     system_of,
@@ -56,6 +57,7 @@ from onethrone.harness.plan.schema import (
 from onethrone.harness.results.run_op import client_guarantees, run_value, with_plugins
 from onethrone.harness.runs.activity import activities_of
 from onethrone.harness.runs.elections import rules_of
+from onethrone.harness.runs.scheduling.rules import schedule_extensions, schedule_rules
 from onethrone.harness.runs.servers import releases
 from onethrone.harness.systems import mixed, services
 from onethrone.harness.systems.interface import (
@@ -70,7 +72,6 @@ from onethrone.nemesis.fault_types.backends import (
     DATA_COPY,
     DATA_DIR,
     MEMBERS,
-    POD,
     POWER,
     RELEASES,
     RESOLVER,
@@ -78,9 +79,10 @@ from onethrone.nemesis.fault_types.backends import (
 )
 from onethrone.nemesis.fault_types.data import COPIES_MAX, copy_times
 from onethrone.nemesis.fault_types.members import SAME, MembershipFaultType
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, FaultSpec, conflicts
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, backends_of, conflicts, fault_types_of
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
-from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.nemesis.pairs import possible_pairs
+from onethrone.nemesis.scenarios import SCENARIOS, scenarios_of
 from onethrone.nemesis.schedule import Mistake, Schedule, ScheduleError, TooShort
 from onethrone.nemesis.script import Impossible
 from onethrone.nemesis.targets import REMOVED, TARGETS
@@ -90,14 +92,6 @@ OVERHEAD_S = 12.0
 
 Capabilities = Mapping[str, Mapping[str, str]]
 """For each host and fault back end, the reason why the back end is unavailable, or "" if it is available."""
-
-
-class UnsupportedFaults(UsageError):
-    """The hosts or the system do not support some faults of a schedule. `reasons` maps each fault type to why."""
-
-    def __init__(self, message: Text, *, remedy: Text, reasons: Mapping[str, str]) -> None:
-        super().__init__(message, remedy=remedy)
-        self.reasons = dict(reasons)
 
 
 class FilteredSchedule(NamedTuple):
@@ -126,9 +120,9 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     schedule = _read_schedule(plan)
     if plan.nemesis.repeat == "times":
         schedule = generated_schedule.with_recorded_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
-    if plan.applications and schedule.majority_at_s < schedule.full_recovery_at_s < schedule.duration_s:
-        schedule = replace(schedule, until=CONVERGED)  # or the run could end before they have had their time
-    fault_types = plan.nemesis.faults or tuple(FAULT_TYPES)
+    for extension in schedule_extensions(named_plugins(plan)):
+        schedule = extension.adapt_written(plan, schedule)
+    fault_types = plan.nemesis.faults or _fault_types_of(schedule)
     faults = tuple(fault for fault in schedule.faults if fault.type in fault_types)
     if schedule.faults and not faults:
         raise UsageError(
@@ -253,7 +247,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
     if not schedule.faults:
         yield "the schedule has no faults, so the run cannot pass"
     elif not schedule.unknown_hosts(roles_of(plan, system).hosts):
-        yield from rules_of(system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
+        yield from schedule_rules(plan, system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
 
 
 def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | None = None) -> dict[str, dict[str, str]]:
@@ -263,13 +257,15 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     directory. If `plan` is given, `of_hosts` may include the hosts of its services.
     """
     servers = system
+    plugins = plugins_with(plan, system) if plan else ()
+    backends = backends_of(plugins).values()
     if plan:
         system = _with_services(plan, system)
-    system_name, candidates = system.profile().name, system.profile().candidates
-    applications = hosts_of_applications(plan).values() if plan else ()
-    of_cluster = [system.server(host) for host in of_hosts if host not in applications]
+    system_name, other_roles = system.profile().name, system.profile().host_roles
+    clients = [host for each in schedule_extensions(plugins) for host in each.client_hosts(plan)] if plan else []
+    of_cluster = [system.server(host) for host in of_hosts if host not in clients]
     uses_names = any(server.hostname or server.aliases for server in of_cluster)
-    if applications and system.profile().replication:  # the applications use names, even if the members do not
+    if clients and system.profile().replication:  # the clients use names, even if the members do not
         uses_names = True
     by_address = f"{system_name} identifies its servers by address, not by DNS name"
     capabilities = {}
@@ -278,7 +274,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
         unsupported = server.unsupported_faults
         needed = {
             backend
-            for fault_type in FAULT_TYPES
+            for fault_type in fault_types_of(plugins)
             if fault_type not in unsupported
             for backend in FAULT_TYPES[fault_type].backends
         }
@@ -292,16 +288,17 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
         own = {DATA_DIR.name: "", DATA_COPY.name: ""}
         if not server.data_dir:
             why = f"{system_name} does not declare its data directory (`data_dir` in a system file or a plug-in)"
-            why = "a candidate has no data directory" if name in candidates else why
-            own = {backend.name: why for backend in BACKENDS.values() if backend.needs_data_dir}
+            why = f"a {other_roles[name]} has no data directory" if name in other_roles else why
+            own = {backend.name: why for backend in backends if backend.needs_data_dir}
         elif obstacle := services.why_no_data_faults(server):
-            own = {backend.name: obstacle for backend in BACKENDS.values() if backend.needs_data_dir}
+            own = {backend.name: obstacle for backend in backends if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
         own[CLIENTS.name] = _why_no_clients(system, name, plan or Plan())
         own[RELEASES.name] = mixed.why_no_upgrade(servers, name) or ""
         own[MEMBERS.name] = why_no_membership(system, name) or ""
-        if POD.name not in of_host or (plan and not plan.kubernetes.enabled):
-            own[POD.name] = "the server is not in a Kubernetes pod ([kubernetes] in a plan)"
+        for backend in backends:
+            if backend.off_platform and not (backend.name in of_host and plan and platform_traits(plan).provides_hosts):
+                own[backend.name] = backend.off_platform
         own |= {} if uses_names else {RESOLVER.name: of_host.get(RESOLVER.name) or by_address}
         capabilities[name] = {**of_host, **own, **refused}
     return capabilities
@@ -322,8 +319,8 @@ def _of_servers(capabilities: Capabilities, ensemble: Ensemble) -> Capabilities:
 
 def _why_no_clients(system: System, host: str, plan: Plan) -> str:
     """Returns the entry for the host's `clients` capability: why its server has no clients, or "" if it has some."""
-    if host in system.profile().candidates:
-        return "a candidate has no clients"
+    if role := system.profile().host_roles.get(host):
+        return f"a {role} has no clients"
     if not plan.workload.is_default:
         return "" if plan.workload.custom_client else "the run has no workload"
     return "" if system.profile().clients else f"{system.profile().name} has no clients ([clients] in a system file)"
@@ -331,16 +328,18 @@ def _why_no_clients(system: System, host: str, plan: Plan) -> str:
 
 def usual_fault_types(system: System, has_spares: bool = False) -> list[str]:
     """Returns the fault types that a generated schedule for this system uses by default."""
-    return generated_schedule.usual_fault_types(system.profile(), has_spares)
+    return schedule_rules(Plan(), system).usual_fault_types(has_spares)
 
 
-def impossible_fault_types(system: System, capabilities: Capabilities) -> dict[str, str]:
+def impossible_fault_types(system: System, capabilities: Capabilities, plugins: Collection[str] = ()) -> dict[str, str]:
     """Maps each fault type that cannot be generated for this system on these hosts to the reason.
 
     `capabilities` must come from `usable_capabilities`.
     """
     by_host = {
-        host: {name: why for name, fault_type in FAULT_TYPES.items() if (why := fault_type.why_not(of_host))}
+        host: {
+            name: why for name, fault_type in fault_types_of(plugins).items() if (why := fault_type.why_not(of_host))
+        }
         | dict(system.server(host).unsupported_faults)
         for host, of_host in capabilities.items()
     }
@@ -355,9 +354,11 @@ def impossible_fault_types(system: System, capabilities: Capabilities) -> dict[s
     )  # a network fault needs support on the hosts of both roles
 
 
-def perfect_capabilities(hosts: Iterable[str], system: System) -> dict[str, dict[str, str]]:
+def perfect_capabilities(
+    hosts: Iterable[str], system: System, plugins: Collection[str] = ()
+) -> dict[str, dict[str, str]]:
     """Returns the capabilities that this system could use on hosts that support every fault back end."""
-    return usable_capabilities({host: dict.fromkeys(BACKENDS, "") for host in hosts}, system)
+    return usable_capabilities({host: dict.fromkeys(backends_of(plugins), "") for host in hosts}, system)
 
 
 def expected_capabilities(plan: Plan, system: System, fault_types: Iterable[str] = ()) -> dict[str, dict[str, str]]:
@@ -366,7 +367,7 @@ def expected_capabilities(plan: Plan, system: System, fault_types: Iterable[str]
     The hosts are assumed to have what is usual for their type, and whatever the user's `fault_types` need.
     """
     spec = host_spec(plan.hosts)
-    backends = {backend for backend in BACKENDS.values() if backend.common}
+    backends = {backend for backend in backends_of(plugins_with(plan, system)).values() if backend.common}
     backends.update(backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends)
     if is_lab(spec):
         backends.add(RESOLVER)
@@ -380,19 +381,26 @@ def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capab
     """Maps each default fault type that the generated schedule must omit to the reason.
 
     The result is empty if the plan names a schedule or fault types, because an impossible fault is then an error. On
-    Kubernetes, it has every fault type that is unavailable there.
+    a platform with its own default fault types, it has every fault type that is unavailable there.
     """
-    if plan.kubernetes.enabled and not (plan.nemesis.schedule or plan.nemesis.faults):
-        return impossible_fault_types(system, capabilities) | plan.kubernetes.pod_traits.unsupported
-    impossible = {} if plan.nemesis.schedule or plan.nemesis.faults else impossible_fault_types(system, capabilities)
-    return {fault_type: impossible[fault_type] for fault_type in usual_fault_types(system) if fault_type in impossible}
+    if plan.nemesis.schedule or plan.nemesis.faults:
+        return {}
+    impossible, platform = (
+        impossible_fault_types(system, capabilities, plugins_with(plan, system)),
+        platform_traits(plan),
+    )
+    if platform.default_fault_types is not None:
+        return impossible | dict(platform.unsupported_faults)
+    return {name: impossible[name] for name in schedule_rules(plan, system).usual_fault_types() if name in impossible}
 
 
 def describe_unsupported_on_hosts(
     plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities
 ) -> list[str]:
     """Returns one line per reason for the default fault types that these hosts lack but better hosts would support."""
-    anywhere = impossible_usual_fault_types(plan, system, perfect_capabilities(ensemble.nodes, system))
+    anywhere = impossible_usual_fault_types(
+        plan, system, perfect_capabilities(ensemble.nodes, system, plugins_with(plan, system))
+    )
     here = impossible_usual_fault_types(plan, system, _of_servers(capabilities, ensemble))
     return Untestable({fault_type: why for fault_type, why in here.items() if fault_type not in anywhere}).reasons
 
@@ -402,7 +410,9 @@ def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
     if system.profile().provisional:
         return Untestable()
     run = parse_run(run_op_value(plan, system, ensemble))
-    run.impossible_faults = impossible_usual_fault_types(plan, system, perfect_capabilities(ensemble.nodes, system))
+    run.impossible_faults = impossible_usual_fault_types(
+        plan, system, perfect_capabilities(ensemble.nodes, system, plugins_with(plan, system))
+    )
     return Untestable.of(run)
 
 
@@ -416,11 +426,11 @@ def choose(
     profile = system.profile()
     if fixed_schedule is None:
         of_servers = _of_servers(capabilities, ensemble)
-        _refuse_impossible_fault_types(plan, of_servers, profile.candidates)
+        _refuse_impossible_fault_types(plan, of_servers, profile.host_roles)
         schedule, left_out = _generate(plan, system, _available_backends(of_servers), ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
-        schedule, left_out = fixed_schedule.for_lease(profile.lease_time_s), ""
+        schedule, left_out = fixed_schedule.in_units_of(schedule_rules(plan, system).time_unit_s), ""
     view, whole = roles_of(plan, system), _with_services(plan, system)
     inapplicable = {
         fault_type: why
@@ -428,9 +438,8 @@ def choose(
         for fault_type, why in whole.server(name).unsupported_faults.items()
         if name in schedule.hosts_exposed(fault_type, view)
     }
-    if plan.kubernetes.enabled:  # a dry run has no attached system that would say so
-        on_pods = plan.kubernetes.pod_traits.unsupported
-        inapplicable |= {name: on_pods[name] for name in _fault_types_of(schedule) if name in on_pods}
+    unsupported = platform_traits(plan).unsupported_faults  # in a dry run, the servers do not say so yet
+    inapplicable |= {name: unsupported[name] for name in _fault_types_of(schedule) if name in unsupported}
     refusals = [f"{fault_type}: {why}" for fault_type, why in inapplicable.items()] or schedule.refusals(
         capabilities, view
     )
@@ -445,14 +454,8 @@ def choose(
         remedy = joined(
             "\n  ", [leave_out if remaining else "None of the schedule's faults can run on these hosts.", permission]
         )
-        lacking = {
-            fault_type: why
-            for fault_type in _fault_types_of(schedule)
-            for host in sorted(schedule.hosts_exposed(fault_type, view).intersection(capabilities))
-            if (why := FAULT_TYPES[fault_type].why_not(capabilities[host]))
-        }
         message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
-        raise UnsupportedFaults(message, remedy=remedy, reasons=lacking | inapplicable)
+        raise UsageError(message, remedy=remedy)
     if together := conflicts(_fault_types_of(schedule)):
         raise UsageError(
             "\n".join(together), remedy=Message("Exclude one of these fault types with ", Option("faults"), ".")
@@ -465,15 +468,14 @@ def choose(
 def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     """Raises UsageError if the schedule does not fit the cluster's roles, hosts or membership.
 
-    For example, a fault may target lease candidates that the system does not have, name an unknown host, or make a
+    For example, a fault may target a role that the system does not have, name an unknown host, or make a
     membership change that is impossible.
     """
     where = written_schedule.name_of(plan.nemesis.schedule)
     if reasons := {fault.id: why for fault in schedule.faults if (why := why_no_change(plan, system, fault))}:
-        raise UnsupportedFaults(
+        raise UsageError(
             "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
             remedy="Change or remove these faults.",
-            reasons={fault.type: reasons[fault.id] for fault in schedule.faults if fault.id in reasons},
         )
     roles = roles_of(plan, system)
     if (
@@ -502,9 +504,9 @@ def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistak
     coordinators = len(roles.coordinators)
     if not coordinators and system.profile().provisional:
         coordinators = len(roles.services)  # until the first boot, any service may turn out to be a coordinator
-    stores, replication = len(roles.servers) - len(roles.candidates), system.profile().replication
-    has_store_leader = bool(roles.candidates) or not replication or replication.holds_lock
-    return schedule.missing_roles(stores, len(roles.candidates), coordinators, has_store_leader)
+    stores, replication = len(roles.servers) - len(roles.contenders), system.profile().replication
+    has_store_leader = bool(roles.contenders) or not replication or replication.holds_lock
+    return schedule.missing_roles(stores, len(roles.contenders), coordinators, has_store_leader)
 
 
 def impossible_faults(plan: Plan, schedule: Schedule) -> dict[str, str]:
@@ -542,13 +544,13 @@ def check_latency(plan: Plan, capabilities: Capabilities) -> None:
         raise UsageError("\n".join(lines), remedy=Message("Omit ", Option("latency_s"), ", or use other hosts."))
 
 
-def _refuse_impossible_fault_types(plan: Plan, capabilities: Capabilities, candidates: Collection[str]) -> None:
+def _refuse_impossible_fault_types(plan: Plan, capabilities: Capabilities, other_roles: Collection[str]) -> None:
     """Raises UsageError if the plan asks for a fault type that a host does not support.
 
-    In a lease run, a server fault only has to be supported by all candidates, or by all servers of the lock service.
+    If some hosts have `other_roles` than server, a server fault only has to be supported by one of the two groups.
     """
     roles = [
-        {name: own for name, own in capabilities.items() if (name in candidates) == side} for side in (True, False)
+        {name: own for name, own in capabilities.items() if (name in other_roles) == side} for side in (True, False)
     ]
     why = [
         f"cannot inject {fault_type} on {name}: {reason}"
@@ -573,7 +575,7 @@ def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], 
     """
     capabilities = _capabilities_for_generator(plan, capabilities)
     try:
-        generated = rules_of(system).generate(plan, capabilities, run_op_value(plan, system, ensemble), limits_of(plan))
+        generated = schedule_rules(plan, system).generate(capabilities, run_op_value(plan, system, ensemble))
     except TooShort as error:
         why = f"\n{run_length.explanation(plan, system)}" if run_length.is_too_slow(plan, system) else ""
         remedy = "If you use a plan, the time limit is `limit_s` under [time]."
@@ -597,7 +599,11 @@ def _available_backends(capabilities: Capabilities) -> dict[str, set[str]]:
 
 def _capabilities_for_generator(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, set[str]]:
     """Returns the capabilities without the back ends that move a server's data, unless the plan lists fault types."""
-    moving = {backend.name for backend in BACKENDS.values() if backend.prepare and not plan.nemesis.faults}
+    moving = {
+        backend.name
+        for backend in backends_of(plugins_of(plan)).values()
+        if backend.prepare and not plan.nemesis.faults
+    }
     return {host: own - moving for host, own in capabilities.items()}
 
 
@@ -606,16 +612,17 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
     capabilities = _of_servers(capabilities, ensemble)
     present, impossible = (
         _capabilities_for_generator(plan, _available_backends(capabilities)),
-        impossible_fault_types(system, capabilities),
+        impossible_fault_types(system, capabilities, plugins_with(plan, system)),
     )
-    lacks = rules_of(system).scenarios(plan, present, run_op_value(plan, system, ensemble))
+    context = schedule_rules(plan, system).context(present, run_op_value(plan, system, ensemble))
+    lacks = {name: each.why_not(context) for name, each in scenarios_of(context.plugins).items() if each.suits(context)}
     return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
 
 
 def pairs(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, float]:
     """Maps the name of each fault pair that the plan can generate to its selection weight. Raises ScheduleError."""
     present = _capabilities_for_generator(plan, _available_backends(_of_servers(capabilities, ensemble)))
-    return rules_of(system).pairs(plan, present, run_op_value(plan, system, ensemble))
+    return possible_pairs(schedule_rules(plan, system).context(present, run_op_value(plan, system, ensemble)))
 
 
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
@@ -700,8 +707,11 @@ def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, 
     if limits == NO_LIMITS:
         return schedule, {}
     roles = roles_of(plan, system_of(plan))
-    other_hosts = {"services": roles.services, "coordinators": roles.coordinators}
-    return within(schedule, limits, host_names(plan), roles.candidates, spares_of(plan.hosts), **other_hosts)
+    return within(
+        schedule,
+        limits,
+        replace(roles, servers=host_names(plan), spares=tuple(spares_of(plan.hosts)), clients=(), proxies=()),
+    )
 
 
 def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Sequence[System] = ()) -> dict[str, Any]:

@@ -14,10 +14,10 @@ from onethrone.harness.report.wording import (
     TerminalRow,
     VerdictWording,
 )
-from onethrone.nemesis.generator import CLIENT_BASIC
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
+from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
 
 _EXPLANATIONS = {
     "no-application-writes": (

@@ -13,9 +13,9 @@ from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.systems import extra_options, registry
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.formats.toml import Problem
-from onethrone.nemesis.generator import default_pod_limit_s
 from onethrone.plugins.attach.system import SupportsAttach
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD
+from onethrone.plugins.kubernetes.nemesis.pod_scenarios import default_pod_limit_s
 from onethrone.plugins.kubernetes.plan.schema import LABELED, kubernetes_of, table_problems
 from onethrone.plugins.kubernetes.systems.in_pods import InPods
 from onethrone.plugins.kubernetes.systems.labeled import CompletedSettings, LabeledSettings

@@ -11,8 +11,8 @@ from onethrone.harness.report.wording import (
     VerdictWording,
 )
 from onethrone.harness.results.timeline.timeline import Timeline
-from onethrone.nemesis.scenarios import SCENARIOS, Among
 from onethrone.plugins.kubernetes.checker.verdict_part import pod_summary_of
+from onethrone.plugins.kubernetes.nemesis.pod_scenarios import POD_SCENARIOS
 
 _EXPLANATIONS = {
     "pod-down": ("A pod did not come back.", "Read its log, and see what the kubelet reported on the timeline."),
@@ -50,5 +50,5 @@ class PodWording(VerdictWording):
 
 def _untested_pod_scenarios(scenarios: list[str]) -> Iterator[str]:
     """Yields a phrase that names the Kubernetes scenarios among these untested ones, if there are any."""
-    if missed := [name for name in scenarios if name in SCENARIOS and SCENARIOS[name].among is Among.PODS]:
+    if missed := [name for name in scenarios if name in POD_SCENARIOS]:
         yield f"{', '.join(missed)} (did not run, or missed the target)"

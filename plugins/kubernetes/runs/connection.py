@@ -13,8 +13,8 @@ from onethrone.harness.hosts.power_command import client
 from onethrone.harness.plan.schema import Plan, service_hosts, system_of
 from onethrone.harness.runs.cluster import ConnectedHosts, connected
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.nemesis.fault_types.backends import POD
 from onethrone.plugins.kubernetes.cluster.hosts import PodHosts, pod_hosts
+from onethrone.plugins.kubernetes.nemesis.delete_pod import POD
 
 _POD_REMEDY = (
     "Check that your nodes are Ready, that `kubectl exec` works, and that the image of Onethrone's pods was built by "

@@ -11,16 +11,42 @@ Example: only the lock service has a disk, and one server is too few to have a m
 
 from __future__ import annotations
 
+import random
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from onethrone.nemesis import templates
+from onethrone.nemesis.dns_rounds import DNS, MOVE, PARTITION, RESTART, DnsRounds, Pairing
 from onethrone.nemesis.fault_types.interface import FaultTemplate
+from onethrone.nemesis.faults import default_fault_types, fault_types_of
 from onethrone.nemesis.grudges import FROM_STORE
-from onethrone.nemesis.targets import ALIASES, CANDIDATE, STORE, STORE_LEADER, WORKING, role_of
+from onethrone.nemesis.script import Among, Context, ScriptRules
+from onethrone.nemesis.targets import CONTENDER, STORE, STORE_LEADER, ClusterView, role_of
+from onethrone.plugins.leases.nemesis.view import ALIASES, WAITING, WORKING, CandidateView
 
+WITHIN_LEASE, OUTLASTS_LEASE = 0.3, 1.5
+"""The lengths of a fault that a lease should survive, and of a fault during which it certainly expires, in leases."""
+DNS_PAIRINGS = (
+    Pairing(DNS, WORKING, {"names": STORE}, PARTITION),
+    Pairing(DNS, WAITING, {"names": STORE}, RESTART),
+    Pairing(DNS, "candidates", {"names": STORE}, RESTART, STORE_LEADER),
+    Pairing(MOVE, STORE_LEADER),
+    Pairing(MOVE, WORKING),
+)
 STORES_WITH_MINORITY = 3
 """The smallest lock service that survives the loss of a server, or of that server's data."""
 _NEED_MINORITY = ("minority", "majority-without-leader")
+
+
+def usual_store_faults(plugins: Collection[str] = ()) -> list[str]:
+    """Returns the default fault types for a lock service: those for any server, and two that disturb renewals."""
+    usual = {*default_fault_types(plugins=plugins), "refuse", "slow-store"}
+    return [name for name in fault_types_of(plugins) if name in usual]
+
+
+def usual_candidate_faults(plugins: Collection[str] = ()) -> list[str]:
+    """Returns the default fault types for candidates. They have no data, and no lease is safe against a wrong clock."""
+    return [name for name in usual_store_faults(plugins) if name not in ("clock", "disk-slow")]
 
 
 class LeaseRoles(NamedTuple):
@@ -59,7 +85,7 @@ class LeaseRoles(NamedTuple):
         if role == STORE:
             stores_needed = STORES_WITH_MINORITY if target in _NEED_MINORITY else 1
             return fault_type in self.store_fault_types and self.stores >= stores_needed
-        if role == CANDIDATE or not self.stores:
+        if role == CONTENDER or not self.stores:
             return fault_type in self.candidate_fault_types
         return fault_type in self.candidate_fault_types and fault_type in self.store_fault_types
 
@@ -92,3 +118,43 @@ class LeaseRoles(NamedTuple):
         if self.stores < STORES_WITH_MINORITY:
             return []
         return [template._replace(targets=STORE_LEADER) for template in usual if self.allows(template.type, STORE)]
+
+
+class LeaseScriptRules(ScriptRules):
+    """Gives each of the two roles its own fault types."""
+
+    def __init__(self, lease_roles: LeaseRoles) -> None:
+        self.lease_roles = lease_roles
+
+    def cluster_type(self, context: Context) -> Among:
+        return Among.OTHER
+
+    def roles(self, context: Context) -> ClusterView:
+        view = super().roles(context)
+        return CandidateView.of(view, candidates=view.servers[self.lease_roles.stores :])
+
+    def supports(self, context: Context, fault_type: str, target: str) -> bool:
+        return self.lease_roles.allows(fault_type, target)
+
+    def adapted(self, context: Context, usual: list[FaultTemplate]) -> list[FaultTemplate]:
+        return self.lease_roles.adapted(usual)
+
+    def general_faults(self, context: Context) -> list[FaultTemplate]:
+        # Random faults come one at a time, from a single pool.
+        return templates.deposing(context.fault_types) + super().general_faults(context)
+
+    def data_faults(self, context: Context) -> list[FaultTemplate]:
+        return self.lease_roles.adapted_data_faults(super().data_faults(context))
+
+    def dns_rounds(self, context: Context, rng: random.Random) -> DnsRounds:
+        roles, lease_s = self.lease_roles, context.detect_s
+        # Without a lock service, the candidates look up each other's names.
+        pairings = [pairing if roles.stores else pairing._replace(params={}) for pairing in DNS_PAIRINGS]
+        return DnsRounds(rng, pairings, roles.allows, lease_s, OUTLASTS_LEASE * lease_s, context.answers)
+
+
+def roles_in(context: Context) -> LeaseRoles:
+    """Returns the lock service and the candidates in the context of a lease test."""
+    rules = context.find(LeaseScriptRules)
+    assert rules is not None
+    return rules.lease_roles

@@ -17,8 +17,8 @@ The rules:
 
 Example: the faults of one scenario, for one lock server and three candidates that can only be killed or paused.
 
-    >>> from onethrone.nemesis.script import Context
-    >>> context = Context.of_lease(LeaseRoles(1, 3, ("kill", "pause"), ("kill", "pause")), lease_s=4.0)
+    >>> from onethrone.plugins.leases.nemesis.generation import lease_context
+    >>> context = lease_context(LeaseRoles(1, 3, ("kill", "pause"), ("kill", "pause")), lease_s=4.0)
     >>> faults = partitioned_waiters.generate(ScenarioScript(random.Random(1), context))
     >>> [(fault.type, fault.targets) for fault in faults]
     [('kill', 'followers'), ('pause', 'followers'), ('kill', 'working'), ('kill', 'working')]
@@ -28,17 +28,24 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from onethrone.nemesis import scenarios, templates
 from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
-from onethrone.nemesis.scenarios import Among, Scenario, Sign, scenario
+from onethrone.nemesis.scenario import Scenario, ScenarioSign, scenario, scenarios_in
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.script import GAP, OUTLASTS_LEASE, WITHIN_LEASE, Impossible, ScenarioScript
-from onethrone.nemesis.targets import STORE, STORE_LEADER, WAITING, WORKING
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.nemesis.script import GAP, Among, Context, Impossible, ScenarioScript
+from onethrone.nemesis.targets import STORE, STORE_LEADER
+from onethrone.plugins.leases.nemesis.lease_roles import (
+    OUTLASTS_LEASE,
+    WITHIN_LEASE,
+    LeaseRoles,
+    LeaseScriptRules,
+    roles_in,
+)
+from onethrone.plugins.leases.nemesis.view import WAITING, WORKING
 
 JITTER = 1.2
 """Each fault's duration is multiplied by a random factor between 1 and this value."""
@@ -51,6 +58,25 @@ PARTITION, REFUSE, STOP, SLOW_STORE = ("partition",), ("refuse",), ("stop",), ("
 PAUSE, KILL = ("pause", "freeze"), ("kill", "power-cut")
 PRIMARY_AND_HOLDER = f"{STORE_LEADER},{WORKING}"
 _NOUNS = {WORKING: "the lease holder", STORE: "the lock service", STORE_LEADER: "the lock service's leader"}
+
+
+class LeaseSign(ScenarioSign):
+    """The sign of the scenarios for lease tests."""
+
+    LEASE_FAILOVER = "another candidate took over the lease"
+
+
+def _lease_scenario(
+    *shows: ScenarioSign, suits: Callable[[LeaseRoles], bool] = lambda roles: True
+) -> Callable[[Callable[[ScenarioScript], None]], Scenario]:
+    """Like `scenario`, for lease tests whose lock service `suits` the scenario."""
+
+    def lacks(context: Context) -> str | None:
+        if context.find(LeaseScriptRules) is None:
+            return "candidates that compete for a lease"
+        return None if suits(roles_in(context)) else "another type of lock service (docs/leases.md)"
+
+    return scenario(*shows, among=Among.OTHER, lacks=lacks)
 
 
 class _Step(NamedTuple):
@@ -69,31 +95,31 @@ class _Step(NamedTuple):
 # ---- the lease holder ------------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.LEASE_FAILOVER, among=Among.CANDIDATES)
+@_lease_scenario(LeaseSign.LEASE_FAILOVER)
 def isolated_holder(script: ScenarioScript) -> None:
     """The lease holder is isolated until another candidate takes over, so its renewal requests hang."""
     _write(script, _Step(PARTITION, WORKING, held=True))
 
 
-@scenario(among=Among.CANDIDATES)
+@_lease_scenario()
 def brief_refusal(script: ScenarioScript) -> None:
     """The holder's connections are refused briefly. The error may stop its renewals, but not its work."""
     _write(script, _Step(REFUSE, WORKING, WITHIN_LEASE))
 
 
-@scenario(Sign.LEASE_FAILOVER, among=Among.CANDIDATES)
+@_lease_scenario(LeaseSign.LEASE_FAILOVER)
 def refused_holder(script: ScenarioScript) -> None:
     """The holder's connections are refused until another candidate takes over."""
     _write(script, _Step(REFUSE, WORKING, held=True))
 
 
-@scenario(Sign.LEASE_FAILOVER, among=Among.CANDIDATES)
+@_lease_scenario(LeaseSign.LEASE_FAILOVER)
 def paused_holder(script: ScenarioScript) -> None:
     """The holder is paused until another candidate takes over, and must not resume its work afterward."""
     _write(script, _Step(PAUSE, WORKING, held=True))
 
 
-@scenario(among=Among.CANDIDATES, suits_lease=lambda roles: roles.stores > 0)
+@_lease_scenario(suits=lambda roles: roles.stores > 0)
 def slow_replies(script: ScenarioScript) -> None:
     """The lock service executes the holder's requests, but responds late."""
     _write(script, _Step(SLOW_STORE, WORKING))
@@ -102,13 +128,13 @@ def slow_replies(script: ScenarioScript) -> None:
 # ---- the waiting candidates ------------------------------------------------------------------------------------------
 
 
-@scenario(Sign.LEASE_FAILOVER, among=Among.CANDIDATES)
+@_lease_scenario(LeaseSign.LEASE_FAILOVER)
 def partitioned_waiters(script: ScenarioScript) -> None:
     """The waiting candidates are restarted and partitioned, which may cost them their turn. Two handovers follow."""
     _disrupt_waiters(script, WITHIN_LEASE, _Step(PARTITION + PAUSE + REFUSE, _waiters(script), quiet=WAITER_QUIET))
 
 
-@scenario(Sign.LEASE_FAILOVER, among=Among.CANDIDATES)
+@_lease_scenario(LeaseSign.LEASE_FAILOVER)
 def disrupted_waiter(script: ScenarioScript) -> None:
     """The next candidate in line is paused, refused or partitioned for longer than a lease. Two handovers follow."""
     target = script.rng.choice((WAITING, WAITING, _waiters(script)))
@@ -133,37 +159,37 @@ def _disrupt_waiters(script: ScenarioScript, downtime: float, disruption: _Step)
 def _waiters(script: ScenarioScript) -> str:
     """Returns the target for all waiting candidates, or for a single one if `max_down` does not allow all."""
     max_down = script.context.max_down
-    return "followers" if max_down is None or max_down >= _roles(script).candidates - 1 else WAITING
+    return "followers" if max_down is None or max_down >= roles_in(script.context).candidates - 1 else WAITING
 
 
 # ---- the lock service ------------------------------------------------------------------------------------------------
 
 
-@scenario(among=Among.CANDIDATES, suits_lease=lambda roles: roles.stores > 0)
+@_lease_scenario(suits=lambda roles: roles.stores > 0)
 def store_down(script: ScenarioScript) -> None:
     """The whole lock service is down for longer than a lease, and the candidates have to reconnect."""
     _write(script, _Step(KILL + STOP + REFUSE, STORE))
 
 
-@scenario(among=Among.CANDIDATES, suits_lease=lambda roles: roles.stores > 0)
+@_lease_scenario(suits=lambda roles: roles.stores > 0)
 def store_paused(script: ScenarioScript) -> None:
     """The whole lock service is paused for longer than a lease, and then answers old requests."""
     _write(script, _Step(PAUSE + PARTITION, STORE))
 
 
-@scenario(among=Among.CANDIDATES, suits_lease=lambda roles: roles.stores > 1)
+@_lease_scenario(suits=lambda roles: roles.stores > 1)
 def store_leader_down(script: ScenarioScript) -> None:
     """The leader or primary of the lock service is down until it has been replaced."""
     _write(script, _Step(KILL + STOP + REFUSE, STORE_LEADER, held=True))
 
 
-@scenario(among=Among.CANDIDATES, suits_lease=lambda roles: roles.stores > 1)
+@_lease_scenario(suits=lambda roles: roles.stores > 1)
 def store_leader_paused(script: ScenarioScript) -> None:
     """The leader or primary of the lock service is paused until it has been replaced."""
     _write(script, _Step(PAUSE + PARTITION, STORE_LEADER, held=True))
 
 
-@scenario(among=Among.CANDIDATES, suits_lease=lambda roles: roles.stores > 1 and roles.store_detect_s > 0)
+@_lease_scenario(suits=lambda roles: roles.stores > 1 and roles.store_detect_s > 0)
 def holder_beside_primary(script: ScenarioScript) -> None:
     """A replicated database fails over, while a partition leaves the lease holder with the old primary."""
     _write(script, _Step(PARTITION, PRIMARY_AND_HOLDER, held=True))
@@ -203,19 +229,14 @@ def _fault_of(script: ScenarioScript, step: _Step) -> FaultSpec | None:
         return None
     shape = ""
     if FAULT_TYPES[available[0]].shaped:
-        shape = "split" if step.target == PRIMARY_AND_HOLDER else _roles(script).partition_shape(step.target)
+        shape = "split" if step.target == PRIMARY_AND_HOLDER else roles_in(script.context).partition_shape(step.target)
     template = FaultTemplate(available[0], step.target, shape)
     return templates.generate_fault(script.rng, template, script.context.detect_s)
 
 
-def _roles(script: ScenarioScript) -> LeaseRoles:
-    """Returns the script's `LeaseRoles`: the numbers of lock servers and candidates, and their fault types."""
-    assert script.context.lease is not None
-    return script.context.lease
-
-
 # ---- the scenarios in a schedule -------------------------------------------------------------------------------------
 
+LEASE_SCENARIOS = scenarios_in(globals())
 _OF_CANDIDATES = (isolated_holder, brief_refusal, refused_holder, paused_holder, partitioned_waiters)
 _STORE_OUTAGES = (store_down, store_paused)
 _STORE_FAILOVERS = (store_leader_down, store_leader_paused, holder_beside_primary)
@@ -264,7 +285,7 @@ def missing_basic_faults(schedule: Schedule, stores: int) -> list[str]:
     tried = {
         (fault.type, fault.targets)
         for fault in schedule.faults
-        if fault.targets == WORKING or (fault.for_s or math.inf) > schedule.lease_time_s
+        if fault.targets == WORKING or (fault.for_s or math.inf) > schedule.time_unit_s
     }
     return [
         f"{FAULT_TYPES[fault_types[0]].noun or fault_types[0]} "

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 
-import msgspec
-
 from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
@@ -16,6 +14,7 @@ from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.targets import ClusterView
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.checker.watch import OngoingLeadership
+from onethrone.plugins.leases.nemesis.view import CandidateView
 from onethrone.plugins.leases.runs.working_candidates import WorkingCandidates
 
 
@@ -78,18 +77,18 @@ class LeaseMonitor(ClusterMonitor):
             super().set_paused(fault, servers)
             self._working.saw_pause(servers)
 
-    def view(self, broken: Iterable[str] = ()) -> ClusterView:
+    def view(self, broken: Iterable[str] = ()) -> CandidateView:
         """Returns a snapshot of the lock service and the candidates."""
         with self.lock:
             return self._with_candidates(super().view(broken))
 
-    def _with_candidates(self, view: ClusterView) -> ClusterView:
+    def _with_candidates(self, view: ClusterView) -> CandidateView:
         """Returns `view` with the lease candidates filled in: which are working, have worked, or are waiting."""
         running = [
             host for host in self.contenders if host in self.processes.running and not self.processes.is_paused(host)
         ]
         worked = self._working.worked
-        return msgspec.structs.replace(
+        return CandidateView.of(
             view,
             candidates=self.contenders,
             working=self.working(),

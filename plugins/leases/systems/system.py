@@ -44,9 +44,9 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
-from onethrone.nemesis import generator
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE, LeaseTerms
+from onethrone.plugins.leases.nemesis.generation import default_lease_limit_s
 from onethrone.plugins.leases.systems import candidate, stores
 from onethrone.plugins.leases.systems.candidate import CandidateSpec
 from onethrone.plugins.leases.systems.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
@@ -159,7 +159,7 @@ class LeaseSystem:
                 typical_boot_s=store.timing.typical_boot_s,
                 boot_deadline_s=boot_s,
                 lookups=longest_lookups(lookups),
-                run_s=generator.default_lease_limit_s(terms.duration_s, self._store_count, self._store_detect_s(store)),
+                run_s=default_lease_limit_s(terms.duration_s, self._store_count, self._store_detect_s(store)),
             ),
             words=Vocabulary.of(epoch=store.words.epoch),
             complete_reports=store.complete_reports,

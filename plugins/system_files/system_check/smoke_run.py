@@ -24,14 +24,15 @@ from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.extension import offers_to
 from onethrone.harness.plan.options import NemesisPlan
-from onethrone.harness.plan.schema import Plan, host_names, system_of
+from onethrone.harness.plan.schema import Plan, host_names, plugins_of, system_of
 from onethrone.harness.runs.run import RunOutcome, execute
+from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.runs.scheduling.run_schedule import generate
 from onethrone.harness.runs.servers.boot_timeout import declared_s
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.util.filesystem.files import temporary_folder
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.nemesis.faults import BACKENDS, CONVERGED, FaultSpec
+from onethrone.nemesis.faults import CONVERGED, FaultSpec, backends_of
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.system_files.file_kinds import kind_of
@@ -60,7 +61,7 @@ def run(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
 def check_default_run(plan: Plan) -> None:
     """Raises UsageError if `onethrone run` could not generate a schedule for this system."""
     plan = plan.replace(nemesis=NemesisPlan())
-    generate(plan, system_of(plan), set(BACKENDS))
+    generate(plan, system_of(plan), set(backends_of(plugins_of(plan))))
 
 
 def start_limit_s(plan: Plan) -> float | None:
@@ -100,7 +101,7 @@ def schedule_for(system: System, hosts: Sequence[str], *, has_spares: bool = Fal
         majority_recovery_s=GAP_S,
         full_recovery_s=GAP_S,
         until=CONVERGED,
-        lease_time_s=kind.time_unit_s(system.profile()),
+        time_unit_s=schedule_rules(Plan(), system).time_unit_s,
     )
 
 

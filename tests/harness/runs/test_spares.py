@@ -191,7 +191,7 @@ def test_only_members_count_against_max_down() -> None:
         FaultSpec("f3", "kill", 2.0, 1.0, "follower"),
     )
     schedule, limits = Schedule.fault_phase_only(faults, servers=3, end_s=5.0), Limits(max_down=1)
-    assert list(within(schedule, limits, VIEW.servers, spares=VIEW.spares)[1]) == ["f3"]
+    assert list(within(schedule, limits, ClusterView(VIEW.servers, spares=VIEW.spares))[1]) == ["f3"]
     scheduler = NemesisScheduler(schedule, limits)
     starts = [scheduler.on_due(entry, VIEW)[-1] for entry in scheduler.timeline() if entry.step == "start"]
     assert [type(command).__name__ for command in starts] == ["Dispatch", "Dispatch", "RecordOp"]

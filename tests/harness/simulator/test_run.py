@@ -17,7 +17,7 @@ from onethrone.harness.simulator.parameters import SimulationParameters, generat
 from onethrone.harness.simulator.run import generate_schedule, run_value, simulate
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatedRun, SimulatorSettings
 from onethrone.nemesis import templates
-from onethrone.nemesis.faults import FaultSpec
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import SUPPORTING
 from onethrone.node.protocol.server import Server
@@ -134,7 +134,7 @@ def test_each_seed_generates_its_own_parameters_and_each_is_zero_for_some_seeds_
         assert 20 <= off <= 180, (name, off)
     assert {parameters.delay_tail for parameters in samples} == {"narrow", "wide", "heavy"}
     assert sum(not parameters.fault_types for parameters in samples) > 20
-    deposing = {card.type for card in templates.deposing()}
+    deposing = {card.type for card in templates.deposing(FAULT_TYPES)}
     assert all(set(parameters.fault_types) & deposing for parameters in samples if parameters.fault_types)
 
 

@@ -118,7 +118,8 @@ def test_the_simulator_refuses_a_fault_type_without_a_simulation_and_never_gener
         "import FaultTemplate", "import DefaultUse, FaultTemplate"
     )
     with registered_fault_type(source) as fault_type:
-        assert fault_type in default_fault_types()
+        assert fault_type in default_fault_types(plugins=["routes"])
+        assert fault_type not in default_fault_types()
         assert fault_type not in simulated_fault_types()
         assert not any(fault_type in generate_parameters(seed).fault_types for seed in range(50))
         with pytest.raises(UsageError, match=f"f1: {fault_type} cannot be simulated"):
@@ -139,7 +140,7 @@ def test_the_simulator_refuses_a_fault_type_without_a_simulation_and_never_gener
         ("OnLinks", "OnServers", "derive it from OnLinks; it has no `start_verbs`.*; it has no `stop_verbs`"),
         ("test=", "builds_on=", "its backend 'routes' has no `test`"),
         ('"routes"', '"nft"', "a different backend is already named 'nft'"),
-        ("network=True", 'prepare="tables"', "it needs `not_attached`"),
+        ("network=True", 'prepare="tables"', "it needs `needs_own_server`"),
     ],
 )
 def test_a_wrong_declaration_is_refused_at_once(old: str, new: str, says: str) -> None:

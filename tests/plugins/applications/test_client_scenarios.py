@@ -9,19 +9,27 @@ from onethrone.nemesis.fault_types.interface import FaultSpec
 from onethrone.nemesis.faults import default_fault_types, resolve
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.schedule import Schedule, parse
-from onethrone.nemesis.script import AGAINST_CLIENTS, SUPPORTING, ApplicationRoute, Context, Primary
+from onethrone.nemesis.script import SUPPORTING, Context, Primary
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.applications.nemesis.client_scenarios import (
+    AGAINST_CLIENTS,
+    CLIENT_BASIC,
+    ApplicationRoute,
+    default_application_limit_s,
+    with_application,
+)
+from tests.support.generated_schedules import check_chosen_scenario
 
-VOTERS = Context(3, default_fault_types(), SUPPORTING + AGAINST_CLIENTS, application=ApplicationRoute())
+VOTERS = with_application(Context(3, default_fault_types(), SUPPORTING + AGAINST_CLIENTS), ApplicationRoute())
 PATRONI = VOTERS._replace(primary=Primary(3, agent="patroni"), detect_s=26.0)
-BEHIND_PROXY = PATRONI._replace(application=ApplicationRoute(proxies=("lb",)))
-SENTINEL = VOTERS._replace(primary=Primary(3), application=ApplicationRoute(sentinels=("s1", "s2", "s3")))
-CLIENT_SCENARIOS = [scenario.name for scenario in generator.CLIENT_BASIC]
-VIEW = ClusterView(("n1", "n2"), leader="n1", services=("api", "lb", "logs"), applications=("api",), proxies=("lb",))
+BEHIND_PROXY = with_application(PATRONI, ApplicationRoute(proxies=("lb",)))
+SENTINEL = with_application(VOTERS._replace(primary=Primary(3)), ApplicationRoute(sentinels=("s1", "s2", "s3")))
+CLIENT_SCENARIOS = [scenario.name for scenario in CLIENT_BASIC]
+VIEW = ClusterView(("n1", "n2"), leader="n1", services=("api", "lb", "logs"), clients=("api",), proxies=("lb",))
 
 
 def default_schedule(context: Context) -> Schedule:
-    return generator.generate(1, context, generator.default_application_limit_s(context.detect_s), only_opening=True)
+    return generator.generate(1, context, default_application_limit_s(context.detect_s), only_opening=True)
 
 
 def names(schedule: Schedule) -> list[str]:
@@ -47,8 +55,8 @@ def test_a_run_opens_with_every_possible_scenario_for_clients(context: Context, 
 
 
 def test_a_run_without_an_application_has_no_scenario_for_clients() -> None:
-    assert set(CLIENT_SCENARIOS) == {name for name, scenario in SCENARIOS.items() if scenario.tests_clients}
-    assert not set(CLIENT_SCENARIOS) & set(names(generator.generate(1, VOTERS._replace(application=None), 3600.0)))
+    assert set(CLIENT_SCENARIOS) == {name for name, scenario in SCENARIOS.items() if scenario.is_essential}
+    assert not set(CLIENT_SCENARIOS) & set(names(generator.generate(1, VOTERS._replace(environments=()), 3600.0)))
 
 
 @pytest.mark.parametrize(("context", "moved"), [(BEHIND_PROXY, ["host:lb"]), (SENTINEL, ["sentinels"])])
@@ -87,3 +95,8 @@ def test_an_isolated_leader_is_silent_for_the_application_and_its_proxy() -> Non
 def test_a_fault_on_an_application_that_does_not_exist_hits_nothing(fault_type: str, shape: str) -> None:
     fault = FaultSpec("f1", fault_type, 1.0, 5.0, "application", shape)
     assert resolve(fault, ClusterView(("n1", "n2", "n3")), seed=1).hosts == ()
+
+
+@pytest.mark.parametrize("name", CLIENT_SCENARIOS)
+def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
+    check_chosen_scenario(name, BEHIND_PROXY if name == "restarted-proxy" else VOTERS._replace(servers=5))

@@ -55,7 +55,7 @@ def run(
         full_recovery_at_s=end + 0.1,
         faults=faults,
         until=CONVERGED,
-        lease_time_s=1,
+        time_unit_s=1,
     ).save(folder / "s.json")
     return onethrone("run", "--hosts", f"lab:{hosts}", "--schedule", folder / "s.json", "--results", folder, *options)
 

@@ -331,7 +331,7 @@ def test_failover_measures_candidates_with_their_own_hosts_and_faults(candidates
     _, schedule = run_of(run, dict.fromkeys(plan.faults, 1), 1)
     assert (name, run.hosts.make) == ("job.toml", "lab:3")
     assert {fault.type for fault in schedule.faults} == {"kill", "stop", "pause", "partition", "refuse"}
-    assert all(fault.until and (fault.for_s or 0) > schedule.lease_time_s for fault in schedule.faults)
+    assert all(fault.until and (fault.for_s or 0) > schedule.time_unit_s for fault in schedule.faults)
     with pytest.raises(UsageError, match="--faults: from-store needs a lock service"):
         measurement.check(plan._replace(faults=("from-store",)), None)
 

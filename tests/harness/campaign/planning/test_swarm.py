@@ -20,12 +20,11 @@ from onethrone.harness.campaign.planning.job_plan import LONG_S, plan_of, possib
 from onethrone.harness.campaign.planning.plan import from_document, run_lengths_s
 from onethrone.harness.campaign.planning.swarm import SCENARIOS_PER_RUN, Swarm
 from onethrone.harness.campaign.state import CampaignState
-from onethrone.nemesis.scenarios import SCENARIOS, Among
+from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.nemesis.script import Among
 from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, make_job
 
-OF_THE_CLUSTER = [
-    name for name, scenario in SCENARIOS.items() if not scenario.tests_clients and scenario.among != Among.PODS
-]
+OF_THE_CLUSTER = [name for name, scenario in SCENARIOS.items() if not scenario.lacks or scenario.among == Among.OTHER]
 
 
 def session(folder: Path, **keys: Any) -> closing[CampaignState]:
@@ -127,7 +126,7 @@ def test_the_target_with_normal_timeouts_begins_with_the_scenarios_that_race_wit
 def test_a_campaign_with_an_application_begins_with_the_scenarios_for_clients(tmp_path: Path) -> None:
     with session(tmp_path, targets=[{"system": "etcd", "applications": [{"read": "http://n1:2379/health"}]}]) as state:
         _, job = next_jobs(state, 2)
-    assert all(SCENARIOS[name].tests_clients for name in job.scenarios)
+    assert all(SCENARIOS[name].is_essential for name in job.scenarios)
     assert len(job.scenarios) == SCENARIOS_PER_RUN
 
 

@@ -12,10 +12,10 @@ import pytest
 import onethrone
 from onethrone.errors import UsageError
 from onethrone.harness.plan.options import NemesisPlan
-from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, plugins_of, system_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import releases
-from onethrone.nemesis.faults import BACKENDS, FaultSpec
+from onethrone.nemesis.faults import FaultSpec, backends_of
 from onethrone.nemesis.schedule import Schedule
 
 pytestmark = pytest.mark.filterwarnings("ignore:The run is inconclusive")  # the system guarantees nothing
@@ -111,7 +111,7 @@ def test_a_server_keeps_its_new_release_until_another_upgrade(live: onethrone.Cl
 
 def generated(system: str, fault_type: str) -> list[FaultSpec]:
     plan = Plan(system=system, seed=1, hosts=LAB, nemesis=NemesisPlan(faults=(fault_type,)))
-    return list(run_schedule.generate(plan, system_of(plan), set(BACKENDS)).schedule.faults)
+    return list(run_schedule.generate(plan, system_of(plan), set(backends_of(plugins_of(plan)))).schedule.faults)
 
 
 def test_a_generated_schedule_partitions_the_ports_of_its_own_system() -> None:

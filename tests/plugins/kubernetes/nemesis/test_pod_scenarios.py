@@ -8,16 +8,20 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan.hosts import HostsPlan
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import Plan, plugins_of, system_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.nemesis import generator
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES, resolve
+from onethrone.nemesis.faults import FAULT_TYPES, backends_of, resolve
 from onethrone.nemesis.schedule import Schedule, parse
-from onethrone.nemesis.script import SUPPORTING, ApplicationRoute, Context, Primary
+from onethrone.nemesis.script import SUPPORTING, Context, Primary
 from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.applications.nemesis.client_scenarios import ApplicationRoute, with_application
 from onethrone.plugins.kubernetes.cluster import traits
+from onethrone.plugins.kubernetes.nemesis import pod_scenarios
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, KILLS_MAX, UNSUPPORTED_ON_PODS, PodTraits
+from onethrone.plugins.kubernetes.nemesis.pod_scenarios import on_pods
 from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
+from tests.support.generated_schedules import check_chosen_scenario
 
 SEEDS = range(5)
 VIEW = ClusterView(
@@ -25,13 +29,14 @@ VIEW = ClusterView(
     leader="n1",
     services=("api-server", "operator-1", "app"),
     coordinators=("api-server",),
-    applications=("app",),
+    clients=("app",),
     aimed={f"f{number}": ("n1",) for number in range(30)},
 )
 
 
-def context_of(pods: PodTraits, **fields: Any) -> Context:
-    return Context(3, pods.default_fault_types, SUPPORTING, pods=pods)._replace(**fields)
+def context_of(pods: PodTraits, application: ApplicationRoute | None = None, **fields: Any) -> Context:
+    context = Context(3, pods.default_fault_types, SUPPORTING)._replace(**fields)
+    return on_pods(with_application(context, application) if application else context, pods)
 
 
 def default_run(context: Context, seed: int = 1) -> Schedule:
@@ -104,7 +109,7 @@ def test_in_the_users_namespace_only_the_leaders_pod_is_deleted() -> None:
 
 
 def test_what_attached_servers_refuse_has_a_reason_for_pods() -> None:
-    refused = {name for name, fault_type in FAULT_TYPES.items() if fault_type.not_attached}
+    refused = {name for name, fault_type in FAULT_TYPES.items() if fault_type.needs_own_server}
     assert refused <= PodTraits(is_disposable=False).unsupported.keys()
     assert UNSUPPORTED_ON_PODS.keys() <= FAULT_TYPES.keys()
 
@@ -137,7 +142,9 @@ def test_a_default_run_ends_only_what_will_come_back(member: dict[str, Any], spa
     assert reason in " ".join(traits.notes(table, members, members))
     table = KubernetesPlan(namespace="mine", spared_faults=traits.traits_of(table, members, members).spared)
     plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers)).replace(kubernetes=table)
-    schedule, _ = run_schedule.generate(plan.with_key("time.limit_s", 600), system_of(plan), set(BACKENDS))
+    schedule, _ = run_schedule.generate(
+        plan.with_key("time.limit_s", 600), system_of(plan), set(backends_of(plugins_of(plan)))
+    )
     assert {"kill", "stop", DELETE_POD} - {fault.type for fault in schedule.faults} == {"stop", *spared}
     assert not traits.traits_of(KubernetesPlan(), members, members).spared, "a fresh namespace is ours to break"
 
@@ -180,5 +187,10 @@ def test_pods_without_a_claim_are_deleted_only_in_a_fresh_namespace_or_on_reques
 ) -> None:
     plan = Plan(system="etcd", seed=1, hosts=HostsPlan(names=VIEW.servers)).replace(kubernetes=kubernetes)
     plan = plan.with_key("nemesis.faults", faults)
-    schedule, _ = run_schedule.generate(plan, system_of(plan), set(BACKENDS))
+    schedule, _ = run_schedule.generate(plan, system_of(plan), set(backends_of(plugins_of(plan))))
     assert any(fault.type == DELETE_POD for fault in schedule.faults) == deletes
+
+
+@pytest.mark.parametrize("name", pod_scenarios.POD_SCENARIOS)
+def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
+    check_chosen_scenario(name, context_of(PodTraits(), supporting=()))

@@ -5,18 +5,19 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, FaultSpec, default_fault_types, resolve
-from onethrone.nemesis.generator import default_lease_limit_s
+from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, resolve
 from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor
-from onethrone.nemesis.targets import CANDIDATE, STORE, ClusterView, pick, rng_of, role_of
+from onethrone.nemesis.targets import CONTENDER, STORE, ClusterView, pick, rng_of, role_of
 from onethrone.plugins.leases.nemesis import lease_scenarios
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
-from tests.support.generated_schedules import generate_for_lease
+from onethrone.plugins.leases.nemesis.generation import default_lease_limit_s, lease_context
+from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles, usual_store_faults
+from onethrone.plugins.leases.nemesis.view import CandidateView
+from tests.support.generated_schedules import check_chosen_scenario, generate_for_lease
 
 STORES, CANDIDATES = ("s1", "s2", "s3"), ("c1", "c2", "c3", "c4")
-VIEW = ClusterView(
+VIEW = CandidateView(
     STORES + CANDIDATES,
     leader="s2",
     candidates=CANDIDATES,
@@ -25,7 +26,7 @@ VIEW = ClusterView(
     waiting=("c4", "c2"),
 )
 """c1 has lost the lease to c3, and works all the same."""
-USUAL = tuple(default_fault_types(DefaultUse.STORES))
+USUAL = tuple(usual_store_faults())
 LEASE_S = 4.0
 
 
@@ -101,8 +102,7 @@ def test_max_down_counts_each_role_by_itself() -> None:
             seed=1, servers=7, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=tuple(faults)
         ),
         limits,
-        VIEW.servers,
-        CANDIDATES,
+        CandidateView(VIEW.servers, candidates=CANDIDATES),
     )
     assert list(refused) == ["f2"]
 
@@ -142,17 +142,18 @@ def test_a_host_need_not_support_a_fault_that_cannot_hit_it() -> None:
             faults=(FaultSpec("f1", "clock", 1, 1, target, params={"change": "freeze"}),),
         )
         assert (
-            bool(schedule.refusals(capabilities, ClusterView(tuple(capabilities), candidates=("c1", "c2")))) == refused
+            bool(schedule.refusals(capabilities, CandidateView(tuple(capabilities), candidates=("c1", "c2"))))
+            == refused
         )
 
 
 def test_times_in_leases_are_scaled_once() -> None:
     head = '"schema": 2, "seed": 1, "servers": 2, "duration_s": 9, "calm_s": 1, "majority_at_s": 4, "everyone_at_s": 6'
     fault = '{"id": "f1", "type": "kill", "at_s": 1, "for_s": 3, "targets": "working"}'
-    scaled = parse(f'{{{head}, "lease_time_s": 1, "faults": [{fault}]}}').for_lease(2.3)
+    scaled = parse(f'{{{head}, "lease_time_s": 1, "faults": [{fault}]}}').in_units_of(2.3)
     assert (scaled.faults[0].at_s, scaled.faults[0].for_s, scaled.duration_s) == (2.3, 6.9, 20.7)
-    assert parse(scaled.to_json()).for_lease(2.3) == scaled
-    assert replace(scaled, lease_time_s=0.0).for_lease(10).faults == scaled.faults
+    assert parse(scaled.to_json()).in_units_of(2.3) == scaled
+    assert replace(scaled, time_unit_s=0.0).in_units_of(10).faults == scaled.faults
 
 
 def as_it_runs(schedule: Schedule) -> list[FaultSpec]:
@@ -191,7 +192,7 @@ def test_a_long_run_has_every_fault_type_and_pairs_and_is_a_valid_file(stores: i
     roles = LeaseRoles(stores, 3, USUAL, USUAL)
     schedule = generate_for_lease(1, roles, 3000.0, events=["leads"])
     assert parse(schedule.to_json()) == schedule
-    assert parse(schedule.for_lease(0.7).to_json()).lease_time_s == 0.7
+    assert parse(schedule.in_units_of(0.7).to_json()).time_unit_s == 0.7
     assert schedule.missing_roles(stores, 3) == []
     assert {fault.type for fault in schedule.faults} == set(USUAL)
     assert any(fault.when for fault in schedule.faults)
@@ -216,7 +217,7 @@ def test_each_fault_type_makes_a_schedule_by_itself(fault_type: str) -> None:
 def test_a_fault_type_hits_only_the_role_that_supports_it() -> None:
     faults = generate_for_lease(1, LeaseRoles(3, 3, ("disk-slow",), ("clock",)), 900.0).faults
     roles = {(fault.type, role_of(fault.targets)) for fault in faults if "@" not in fault.targets}
-    assert roles == {("disk-slow", STORE), ("clock", CANDIDATE)}
+    assert roles == {("disk-slow", STORE), ("clock", CONTENDER)}
     with pytest.raises(ScheduleError, match="none of the selected fault types"):
         generate_for_lease(1, LeaseRoles(0, 3, ("disk-slow",), ()), 900.0)
 
@@ -226,8 +227,9 @@ def test_the_basic_scenes_of_candidates_keep_to_the_limits(limits: Limits) -> No
     roles = LeaseRoles(1, 3, USUAL, USUAL, has_protected_hosts=bool(limits.never))
     schedule = generate_for_lease(1, roles, 100.0, max_down=limits.max_down)
     assert "partitioned-waiters" in {fault.scenario.partition(".")[0] for fault in schedule.faults}
-    _, refused = within(schedule, limits, ("s1", "c1", "c2", "c3"), ("c1", "c2", "c3"))
-    basic = {each.name for each in lease_scenarios.BASIC if not each.suits_lease}  # the others need the lock service
+    _, refused = within(schedule, limits, CandidateView(("s1", "c1", "c2", "c3"), candidates=("c1", "c2", "c3")))
+    without_store = lease_context(LeaseRoles(0, 3, (), USUAL), 4.0)
+    basic = {each.name for each in lease_scenarios.BASIC if each.suits(without_store)}
     assert not basic & {fault.scenario.partition(".")[0] for fault in schedule.faults if fault.id in refused}
 
 
@@ -261,3 +263,8 @@ def test_basic_faults_that_were_never_generated_are_named_too() -> None:
     }
     brief = replace(generated(1), faults=(FaultSpec("f1", "kill", 3, LEASE_S / 2, "store"),))
     assert "kill of the lock service" in lease_scenarios.missing_basic_faults(brief, 1)
+
+
+@pytest.mark.parametrize("name", lease_scenarios.LEASE_SCENARIOS)
+def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
+    check_chosen_scenario(name, lease_context(LeaseRoles(3, 3, USUAL, USUAL, store_detect_s=5.0), 2.0))

@@ -12,8 +12,8 @@ from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.nemesis.fault_types.interface import FaultSpec
 from onethrone.nemesis.faults import resolve
-from onethrone.nemesis.targets import ClusterView
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
+from onethrone.plugins.leases.nemesis.view import CandidateView
 from onethrone.plugins.leases.systems import stores
 from tests.support.generated_schedules import generate_for_lease
 from tests.support.outputs import command
@@ -21,7 +21,7 @@ from tests.support.paths import ROOT
 
 COMPOSE = ROOT / "examples/compose/redis/compose.yaml"
 REPLICATED = ("patroni", "redis-sentinel", "mongodb")
-VIEW = ClusterView(
+VIEW = CandidateView(
     ("n1", "n2", "n3", "n4", "n5"),
     leader="n2",
     candidates=("n4", "n5"),

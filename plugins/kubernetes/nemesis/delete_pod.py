@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.fault_types.backends import POD
-from onethrone.nemesis.fault_types.interface import FaultTemplate, OnServers
+from typing import ClassVar
+
+from onethrone.nemesis.fault_types.backends import Backend
+from onethrone.nemesis.fault_types.interface import FaultTemplate, OnServers, Request
+
+POD = Backend("pod", common=True, off_platform="the server is not in a Kubernetes pod ([kubernetes] in a plan)")
 
 
 class DeletePod(OnServers):
@@ -15,7 +19,7 @@ class DeletePod(OnServers):
     deposing = (FaultTemplate(name, "leader"),)
     others = (FaultTemplate(name, "follower", low=0.1), FaultTemplate(name, "previous-leader", low=0.1))
     permanent = (FaultTemplate(name, ""),)
-    request = {"do": "delete-pod", "how": "stop"}
+    request: ClassVar[Request] = {"do": "delete-pod", "how": "stop"}
     needs_controller = True
     start_verbs = ("is deleted", "are deleted")
     stop_verbs = ("may start in a new pod", "may start in new pods")

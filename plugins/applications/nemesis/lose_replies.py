@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, ClassVar
 
 from onethrone.nemesis.fault_types.backends import NUMGEN
 from onethrone.nemesis.fault_types.interface import (
@@ -29,7 +29,8 @@ from onethrone.nemesis.fault_types.interface import (
     by_sender,
 )
 from onethrone.nemesis.formatting import count, join_names
-from onethrone.nemesis.targets import APPLICATION, ClusterView
+from onethrone.nemesis.targets import ClusterView
+from onethrone.plugins.applications.nemesis.targets import APPLICATION
 
 
 class LoseReplies(OnServers):
@@ -42,7 +43,7 @@ class LoseReplies(OnServers):
     effect = "degraded"
     usual_targets = APPLICATION
     others = (FaultTemplate(name, APPLICATION),)
-    request = {"do": "net"}
+    request: ClassVar[Request] = {"do": "net"}
 
     def aim(
         self, params: Params, hosts: tuple[str, ...], view: ClusterView, rng: random.Random

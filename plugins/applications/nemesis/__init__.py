@@ -1,0 +1,1 @@
+"""The faults, targets and scenarios that test an application's database client."""

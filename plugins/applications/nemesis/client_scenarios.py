@@ -1,0 +1,261 @@
+"""The scenarios that test an application's database client (docs/applications.md).
+
+They only run with an application, and `converge` then also waits for the application. The fault phase begins with
+`CLIENT_BASIC`. A default run then ends after a few more scenarios. Its time limit is generous, so that a slow machine
+does not drop the last of them.
+"""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import NamedTuple
+
+from onethrone.nemesis import scenarios
+from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
+from onethrone.nemesis.scenario import ScenarioSign, scenario, scenarios_in
+from onethrone.nemesis.scenarios import BRIEF, PARTITION_SETUP_S, SILENT_PARTITION, STEP_DOWN, Sign, hand_over
+from onethrone.nemesis.script import (
+    CRASH,
+    PARTITION,
+    Among,
+    Context,
+    Impossible,
+    RunEnvironment,
+    ScenarioScript,
+    all_but,
+)
+from onethrone.nemesis.target_lists import name_of
+from onethrone.nemesis.targets import ALL_COORDINATORS, STORE
+from onethrone.plugins.applications.nemesis.targets import APPLICATION, PROXIES
+
+LOSE_REPLIES, NEW_ADDRESS = ("lose-replies",), ("new-address",)
+AGAINST_CLIENTS = LOSE_REPLIES + NEW_ADDRESS
+"""The fault types that these scenarios use in addition to the defaults."""
+LOST_REPLIES_S = 20.0
+"""How long replies are lost. That is enough to hit a commit of one client that pauses 0.5 s after each error."""
+PROXY_DOWN_S = 3.0
+LONG_OUTAGE_S = 40.0
+"""Longer than ten retries with the usual backoff, and than a timeout of 30 s for a connection from a pool."""
+HELLO_S = 5.0
+"""Time for the Sentinels to learn each other's addresses, which they announce every 2 s."""
+
+
+class ApplicationRoute(NamedTuple):
+    """Describes how the user's application reaches the cluster.
+
+    Attributes:
+        has_own_host: False if the requests go straight to a member, so that no fault can come between the two.
+        proxies: The hosts of the proxies that the application is known to connect to, or else of all proxies.
+        sentinels: The hosts of the coordinators that clients ask for the primary, in the order of their seed lists.
+        first_member: The member that comes first in a seed list.
+        behind_service: Whether an application runs in the user's own pods, which no partition separates from a member.
+    """
+
+    has_own_host: bool = True
+    proxies: tuple[str, ...] = ()
+    sentinels: tuple[str, ...] = ()
+    first_member: str = "n1"
+    behind_service: bool = False
+
+
+class ClientSign(ScenarioSign):
+    """The signs of the scenarios that test clients."""
+
+    LOST_REPLY = "a reply to the application was lost, and its connection was reset"
+    PROXY_RESTART = "a proxy went down and was restarted"
+    OLD_PRIMARY_BACK = "a leader that had been replaced came back as a follower"
+    SILENT_PRIMARY = "another server took over while the application's packets to the leader were dropped"
+    SWITCHOVER = "a leader was asked to step down, and another server took over"
+    DEAD_SEED = "another server took over while the first server or Sentinel was down"
+    LONG_OUTAGE = "the application could not reach the cluster for half a minute"
+    CHANGED_ADDRESS = "a proxy, the Sentinels or the leader changed their address"
+
+
+def _lacks_application(context: Context) -> str | None:
+    return None if context.find(_WithApplication) is not None else "an application (docs/applications.md)"
+
+
+_client_scenario = partial(
+    scenario, among=Among.SERVERS, lacks=_lacks_application, is_essential=True, may_overlap=False
+)
+
+
+@_client_scenario(ClientSign.LOST_REPLY)
+def lost_reply(script: ScenarioScript) -> None:
+    """For 20 s, some replies to the application are lost, including replies to commits. Their connections are reset."""
+    _require_own_host(script)
+    script.start(LOSE_REPLIES, APPLICATION)
+    script.sleep(seconds=LOST_REPLIES_S)
+
+
+@_client_scenario(ClientSign.PROXY_RESTART)
+def restarted_proxy(script: ScenarioScript) -> None:
+    """The proxies between the application and the cluster are killed, and restart 3 s later."""
+    if not _route(script).proxies:
+        raise Impossible(needs="a proxy, such as HAProxy or PgBouncer")
+    script.start(("kill", "stop"), PROXIES)
+    script.sleep(seconds=PROXY_DOWN_S)
+
+
+@_client_scenario(Sign.FAILOVER, ClientSign.OLD_PRIMARY_BACK)
+def killed_primary(script: ScenarioScript) -> None:
+    """The primary is killed, and refuses connections. Later it restarts at the same address, as a read-only replica."""
+    script.start(("kill", "stop"), "leader")
+    script.converge()
+
+
+@_client_scenario(ClientSign.LONG_OUTAGE, lasts_long=True)
+def long_outage(script: ScenarioScript) -> None:
+    """All connections of the application are refused for 40 s, which exhausts a limited number of retries."""
+    _require_own_host(script)
+    script.start(PARTITION, APPLICATION, "split")
+    script.sleep(seconds=LONG_OUTAGE_S)
+
+
+@_client_scenario(ClientSign.SWITCHOVER)
+def switchover(script: ScenarioScript) -> None:
+    """The primary is asked to step down, as for planned maintenance, and stays up as a read-only replica."""
+    hand_over(script, 1)
+
+
+@_client_scenario(Sign.FAILOVER, ClientSign.OLD_PRIMARY_BACK)
+def demoted_primary(script: ScenarioScript) -> None:
+    """The primary is partitioned from the cluster but not from the application, and is demoted while still in use."""
+    primary = "leader"
+    if script.context.primary and script.context.primary.apart:
+        # This partition comes first. Replicas that lose a working primary may be stale, so no failover would be due.
+        primary = script.start(SILENT_PARTITION, primary, FROM_STORE)
+    script.start(SILENT_PARTITION, primary, FROM_PEERS)
+    script.converge()
+
+
+@_client_scenario(ClientSign.DEAD_SEED)
+def dead_first_seed(script: ScenarioScript) -> None:
+    """The primary changes while the first Sentinel, or else the first server in the connection string, is down."""
+    route = _route(script)
+    if route.proxies or len(route.sentinels or range(script.context.servers)) < 3:
+        raise Impossible(needs="three or more Sentinels or servers, and no proxy in front of them")
+    _require_own_host(script)
+    if route.sentinels:
+        if not script.context.allows("kill", STORE):
+            raise Impossible(needs="coordinators that are all in the namespace under test")
+        script.start(("host-kill", *CRASH), name_of(route.sentinels[0]))
+        script.start(CRASH, "leader")
+    else:
+        script.start(("host-kill", *CRASH), name_of(route.first_member))
+        script.converge()
+        script.start(STEP_DOWN, "leader")  # a second crash could leave no majority
+    script.converge()
+
+
+@_client_scenario(ClientSign.SILENT_PRIMARY)
+def silent_primary(script: ScenarioScript) -> None:
+    """The primary goes silent for everyone, including the application and its proxies, and closes no connection."""
+    # When a partition heals, even a client without any timeout gets an answer. After a host crash it might never.
+    fault_types: tuple[str, ...] = ("partition", "host-kill", "pause")
+    if _route(script).behind_service:
+        fault_types = ("pause",)
+    script.start(fault_types, "leader")
+    script.converge()
+
+
+@_client_scenario(ClientSign.CHANGED_ADDRESS)
+def changed_address(script: ScenarioScript) -> None:
+    """The names that the application uses get new addresses: those of its proxy, the Sentinels or the servers."""
+    _require_own_host(script)
+    route, primary = _route(script), script.context.primary
+    if route.proxies:  # the servers stay, because HAProxy by default looks up their names only once
+        script.start(NEW_ADDRESS, ", ".join(map(name_of, route.proxies)))
+        script.sleep(seconds=PROXY_DOWN_S)
+    elif route.sentinels:  # the servers stay, because the Sentinels know them by address
+        script.hit(NEW_ADDRESS, ALL_COORDINATORS, BRIEF)
+        script.sleep(seconds=HELLO_S)
+        script.converge()
+        script.start(CRASH, "leader")  # a client only needs a Sentinel once it has lost the primary
+        script.converge()
+    elif primary and not primary.apart:
+        raise Impossible(needs="a proxy, or coordinators on separate hosts")
+    else:
+        _move_members(script)
+
+
+def _move_members(script: ScenarioScript) -> None:
+    """Adds steps to the script that give every member a new IP address, the leader last.
+
+    Voters move one at a time, so that a majority stays up. The replicas of a primary move together.
+    """
+    moved: list[str] = []
+    for _ in range(1 if script.context.primary else script.context.servers - 1):
+        followers = "followers" if script.context.primary else "follower"
+        moved.append(script.start(NEW_ADDRESS, f"{followers} except {' and '.join(moved)}" if moved else followers))
+        script.sleep(seconds=PARTITION_SETUP_S)
+        script.stop(moved[-1])
+        script.converge()
+    script.start(NEW_ADDRESS, all_but(*moved))
+    script.converge()
+
+
+def _route(script: ScenarioScript) -> ApplicationRoute:
+    """Returns how the application reaches the cluster. Only for scenarios that test clients."""
+    environment = script.context.find(_WithApplication)
+    assert environment is not None
+    return environment.route
+
+
+def _require_own_host(script: ScenarioScript) -> None:
+    """Raises Impossible if the application has no host of its own, because it is one of the cluster's servers."""
+    if _route(script).behind_service and not _route(script).has_own_host:
+        raise Impossible(needs="an application with a `command`, because faults do not reach your application's pods")
+    if not _route(script).has_own_host:
+        raise Impossible(needs="an application that is not itself one of the servers")
+
+
+CLIENT_SCENARIOS = scenarios_in(globals())
+CLIENT_BASIC = (
+    lost_reply,
+    restarted_proxy,
+    killed_primary,
+    long_outage,
+    switchover,
+    demoted_primary,
+    dead_first_seed,
+    silent_primary,
+    changed_address,
+)
+"""The scenarios that break clients. A client that is stuck tests nothing more, so they are ordered by that risk.
+
+Those without a failover come first. The first failover is the kill, because only a primary that refuses connections
+proves that a client never looks for another. After a silent primary, TCP may take minutes to retransmit. An old address
+never works again.
+"""
+AFTER_CLIENT_BASIC = (
+    scenarios.primary_loses_coordinators,
+    scenarios.primary_loses_replicas,
+    scenarios.only_ineligible_left,
+    scenarios.uncommitted_tail,
+)
+"""The cluster's own scenarios in a default run with an application. They test its settings, and its durability."""
+APPLICATION_TIMEOUTS, APPLICATION_EXTRA_S = 20, 480
+"""The default time limit with an application, in timeouts plus seconds. It leaves room for a busy machine."""
+
+
+def default_application_limit_s(detect_s: float) -> float:
+    """Returns the default time limit of a run with an application, in seconds, rounded up to a minute.
+
+    It grows with `detect_s`, the time that the cluster needs to detect a failure.
+    """
+    return 60.0 * math.ceil((APPLICATION_TIMEOUTS * detect_s + APPLICATION_EXTRA_S) / 60)
+
+
+class _WithApplication(RunEnvironment):
+    basic = tuple(each.name for each in CLIENT_BASIC)
+    after_basic = tuple(each.name for each in AFTER_CLIENT_BASIC)
+
+    def __init__(self, route: ApplicationRoute) -> None:
+        self.route = route
+
+
+def with_application(context: Context, route: ApplicationRoute) -> Context:
+    """Returns the generator's context for a run whose application reaches the cluster by `route`."""
+    return context.within("applications", _WithApplication(route))
