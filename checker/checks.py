@@ -19,6 +19,7 @@ from onethrone.checker.analysis.occurrences import EvidenceCheck
 from onethrone.checker.facts.table import Table
 from onethrone.checker.interface import Guarantee
 from onethrone.checker.model.results import Reason
+from onethrone.checker.model.schema import RunOp
 from onethrone.extension import ExtensionPoint, Loader
 
 
@@ -62,6 +63,10 @@ class Checks:
     def amend(self, guarantee: Guarantee) -> Guarantee:
         """Returns a guarantee of the core as this plug-in's runs need it, such as with a further violation type."""
         return guarantee
+
+    def own_services(self, run: RunOp) -> Iterable[str]:
+        """Returns the hosts of the services whose recovery its guarantees check. `service-recovery` skips them."""
+        return ()
 
     def disturbances(self, table: Table) -> Iterable[Reason]:
         """Returns a reason for each thing that went wrong around the cluster, and makes the run inconclusive."""

@@ -210,7 +210,7 @@ def _check_run(run: RunOp) -> None:
             if not catalog.find(name):
                 raise InvalidValue(f"{key}: unknown guarantee {name!r}; the guarantees are {', '.join(guarantees)}")
     for name in run.custom_guarantees:
-        if name in catalog.guarantees(run.plugins):
+        if catalog.find(name):
             raise InvalidValue(f"promises: {name!r} is the name of a built-in guarantee")
     run.unchecked += [
         name

@@ -14,7 +14,7 @@ The rules:
 3.  Only a check that failed after the deadline proves that the service did not recover. Docker's status does not
     matter, because it changes only after `retries` failures.
 4.  A service that never passed its check, or that was already broken before the first fault, is not reported.
-5.  Cluster members and configured applications are left to their own guarantees.
+5.  Cluster members, and services that a plug-in checks, are left to their own guarantees.
 6.  Full recovery lasts until each service has passed one more check, or the proof is complete (`is_awaited`).
 """
 
@@ -25,6 +25,7 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from onethrone.checker.analysis import recovery, run_stats
+from onethrone.checker.checks import checks_of
 from onethrone.checker.deadlines.comparison import GapComparison, compare
 from onethrone.checker.deadlines.interface import Gap, GapRule
 from onethrone.checker.facts import cpu
@@ -108,9 +109,9 @@ def longest_wait_ns(table: Table) -> int:
 
 
 def _hosts(run: RunOp) -> list[str]:
-    """Returns the hosts of the services that are not configured as applications."""
-    of_applications = {entry.host for entry in run.applications.values()}
-    return [host for host in run.services if host not in of_applications]
+    """Returns the hosts of the services that no plug-in checks."""
+    taken = {host for checks in checks_of(run.plugins) for host in checks.own_services(run)}
+    return [host for host in run.services if host not in taken]
 
 
 def _name(table: Table, host: str) -> str:

@@ -137,6 +137,10 @@ def with_plugins(value: dict[str, Any], plugins: Iterable[str]) -> dict[str, Any
     # list keeps the reader from asking for them.
     implied = _old_files.plugins_of_run(value)
     needed |= {name for name in implied if name in installed()}
+    # A system may list every installed guarantee that it does not enforce. The history must not need unused plug-ins.
+    if unenforced := value.get("unjudged"):
+        used = catalog.guarantees(needed)
+        value = value | {"unjudged": [name for name in unenforced if name in used or not catalog.find(name)]}
     return value | {"plugins": sorted(needed)} if needed or implied else value
 
 

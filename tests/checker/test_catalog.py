@@ -98,7 +98,6 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
     assert fault_types
     by_file = {file.name: strings(file) & fault_types for file in (ROOT / "checker").rglob("*.py")}
     by_file["no_crash.py"] -= {"power-cut"}  # no effect tells it from a kill
-    by_file["application.py"] -= {"kill"}  # no effect says whether the host of a dead server refuses connections
     by_file["insufficient_testing.py"] -= {
         "add-member",
         "remove-member",

@@ -19,12 +19,12 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.checker.violations.findings import Findings
 from onethrone.harness.report.conclusion import conclusion
 from onethrone.harness.report.wording import TerminalRow, VerdictWording
-from onethrone.harness.results import verdict_file
+from onethrone.harness.results import run_op, verdict_file
 from onethrone.plugin import Plugin, Reporting
 from tests.support.plugins import installed_plugins
 
 HISTORIES = Path(__file__).parents[1] / "histories"
-PLAIN = HISTORIES / "good-deadlines-set-by-the-run.jsonl"
+PLAIN = HISTORIES / "good-run.jsonl"
 BACKLOG = ViolationType(
     code="backlog", severity="medium", title="a backlog", impact=lambda _: "The queue grew", levels=ALWAYS_WARNING
 )
@@ -106,3 +106,10 @@ def test_the_conclusion_has_the_words_of_the_plugin(history: Path) -> None:
     text = " ".join(conclusion(history, check(history)).split())
     for expected in ("PASSED WITH WARNINGS: the queue grew", "Queue 12 messages Tested", "Not tested a full queue"):
         assert expected in text
+
+
+@pytest.mark.usefixtures("history")
+def test_a_history_does_not_name_the_guarantees_of_unused_plugins() -> None:
+    value = {"unjudged": ["votes", "short-queue"]}
+    assert run_op.with_plugins(value, []) == {"unjudged": ["votes"]}
+    assert run_op.with_plugins(value, ["queue"]) == value | {"plugins": ["queue"]}

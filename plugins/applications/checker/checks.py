@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from onethrone.checker.checks import Checks
 from onethrone.checker.facts.table import Table
+from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.applications.checker import application_recovery, application_writes, downtime
+from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.plugins.applications.checker.verdict_part import ApplicationVerdict
 
@@ -15,6 +17,10 @@ class ApplicationChecks(Checks):
     guarantees = (application_writes.GUARANTEE, application_recovery.GUARANTEE)
     part_type = ApplicationVerdict
     scenario_evidence = EVIDENCE_CHECKS
+
+    def own_services(self, run: RunOp) -> list[str]:
+        """Returns the hosts of the applications."""
+        return [entry.host for entry in applications_of(run).values()]
 
     def part(self, table: Table) -> ApplicationVerdict | None:
         """Measures the downtime of each application."""
