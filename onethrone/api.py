@@ -48,7 +48,6 @@ from onethrone.harness.workloads.custom import Client, Operation
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import ScheduleError
-from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 __all__ = [
     "Client",
@@ -197,7 +196,7 @@ class Run:
     @cached_property
     def elections(self) -> list[LeaderChange]:
         """Every leader change, in time order, starting with the initial election."""
-        return leader_changes((op for op in self.ops() if not op.custom), INCIDENTS)
+        return leader_changes(op for op in self.ops() if not op.custom)
 
     def ops(self) -> Iterator[Op]:
         """Read the run's history one op at a time, without loading it all into memory.
@@ -226,7 +225,7 @@ class Run:
 
         ci = CiFiles(None if junit is None else Path(junit), None if summary is None else Path(summary))
         with as_library():
-            ci.write_run(self._path, self.verdict, INCIDENTS)
+            ci.write_run(self._path, self.verdict)
 
 
 @overload

@@ -41,10 +41,15 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.plan.system_inputs import SystemInputs
     from onethrone.harness.report.advisors import Advisor
+    from onethrone.harness.report.elections.leader_changes import ChangeFinder
+    from onethrone.harness.report.events.interface import EventSource
+    from onethrone.harness.report.extension import PageExtension
     from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
+    from onethrone.harness.results.timeline.timeline import TimelineTracker
     from onethrone.harness.runs.activity import Activity
+    from onethrone.harness.runs.live_view.status import ElectionStatus
     from onethrone.harness.runs.platform import Platform
     from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
@@ -62,6 +67,16 @@ class Reporting:
 
     wording: Loader[VerdictWording] | None = None
     """Rows in the terminal, key figures, and advice on inconclusive runs."""
+    page: Loader[type[PageExtension]] | None = None
+    """Sections of the report, and layers of its timeline."""
+    events: Loader[EventSource] | None = None
+    """Events for "What happened", on the page and in the terminal."""
+    changes: Loader[ChangeFinder] | None = None
+    """Lists the leader changes, if they are not elections that the servers reported."""
+    tracker: Loader[type[TimelineTracker]] | None = None
+    """Follows the plug-in's ops for the timeline, which the other parts read."""
+    status: Loader[type[ElectionStatus]] | None = None
+    """What the live view says about leaders, in a run whose tracker has contenders of its own."""
     file: str = ""
     """A run whose folder has a file with this name gets `page`, even if its history does not name the plug-in."""
 
@@ -99,6 +114,16 @@ class Planning:
     """Keeps the secrets and local paths in such files out of a pack."""
     rank: int = 50
     """The `rules` and `packing` of a lower rank apply first. Platforms have 10, and added services have 90."""
+    page: Loader[type[PageExtension]] | None = None
+    """Sections of the report, and layers of its timeline."""
+    events: Loader[EventSource] | None = None
+    """Events for "What happened", on the page and in the terminal."""
+    changes: Loader[ChangeFinder] | None = None
+    """Lists the leader changes, if they are not elections that the servers reported."""
+    tracker: Loader[type[TimelineTracker]] | None = None
+    """Follows the plug-in's ops for the timeline, which the other parts read."""
+    status: Loader[type[ElectionStatus]] | None = None
+    """What the live view says about leaders, in a run whose tracker has contenders of its own."""
     file: str = ""
     """A plan next to a file with this name gets `steps`, even if it does not name the plug-in."""
 

@@ -100,9 +100,7 @@ def command(
         text = _with_details(path, verdict, as_json)
     click.echo(text, nl=False)
     if ci:
-        from onethrone.plugins.incidents.report.hooks import INCIDENTS  # slow to import
-
-        ci.write_run(resolve(path), verdict, INCIDENTS)
+        ci.write_run(resolve(path), verdict)
     sys.exit(exit_codes.for_verdict(verdict.valid))
 
 

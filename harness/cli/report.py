@@ -26,7 +26,6 @@ from onethrone.harness.results.rerun import report_path, rerun_command
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.terminal.printing import OutputLost
 from onethrone.harness.util.terminal.progress import working
-from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 TEXT_FORMATS = ("md", "summary", "junit")
 FORMATS = ("html", *TEXT_FORMATS, "edn")
@@ -112,7 +111,7 @@ def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool, op
         remedy = "The report lists the groups." if verdict.groups else "The run has no groups. Remove --group."
         raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
     again = rerun_command(folders.resolve(path), options=verdict.policy_options)
-    page = write_report(path, verdict, out or report_path(path), again, group=group, incidents=INCIDENTS)
+    page = write_report(path, verdict, out or report_path(path), again, group=group)
     result = {"report": str(page), "valid": verdict.valid, "outcome": verdict.outcome}
     click.echo(json.dumps(result) if as_json else str(page))
 
@@ -143,12 +142,8 @@ def _render(path: Path, form: str, options: Options) -> str:
         return junit.junit(campaign).decode() if form == "junit" else markdown.markdown(campaign)
     verdict = check_with_progress(path, policy=warning_policy.of_run(path, options))
     if form == "junit":
-        return run_junit(folders.resolve(path), verdict, incidents=INCIDENTS).decode()
-    return (
-        run_markdown(path, verdict, incidents=INCIDENTS)
-        if form == "md"
-        else run_summary(folders.resolve(path), verdict, incidents=INCIDENTS)
-    )
+        return run_junit(folders.resolve(path), verdict).decode()
+    return run_markdown(path, verdict) if form == "md" else run_summary(folders.resolve(path), verdict)
 
 
 def _write_text_report(path: Path, form: str, out: Path | None, as_json: bool, options: Options) -> None:

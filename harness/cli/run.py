@@ -94,33 +94,31 @@ def run(options: Options, dry_run: bool, ci: CiFiles | None, as_json: bool, quie
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
     if ci:
-        from onethrone.plugins.incidents.report.hooks import INCIDENTS  # slow to import
-
-        ci.write_run(
-            outcome.folder.path, outcome.verdict, INCIDENTS, "\n".join(filter(None, [outcome.failure, outcome.repair]))
-        )
+        ci.write_run(outcome.folder.path, outcome.verdict, "\n".join(filter(None, [outcome.failure, outcome.repair])))
     return outcome.exit_code
 
 
 def _print_outcome(outcome: RunOutcome, schedule: Path | None, as_json: bool, progress: Progress) -> None:
-    """Prints a run's verdict. If `schedule` comes from an incident or a saved run, also compares the run with that."""
+    """Prints a run's verdict. If `schedule` comes from a saved run, also compares the run with that."""
     from onethrone.harness.report.conclusion import conclusion
+    from onethrone.harness.report.extension import page_extensions
     from onethrone.harness.report.next_steps import make_briefing
     from onethrone.harness.results.best_effort import warn_on_error
     from onethrone.harness.runs.series.reproduction import Reproduction, compare_with_original
-    from onethrone.plugins.incidents.report.comparison import compare_run_folder
 
-    comparison = None
-    with warn_on_error(f"{outcome.folder.path}: cannot compare the run with the original incident"):
-        comparison = None if outcome.failure else compare_run_folder(outcome.folder.path, outcome.verdict.words)
+    remarks = []
+    if not outcome.failure:
+        with warn_on_error(f"{outcome.folder.path}: cannot add the remarks of plug-ins"):
+            extensions = page_extensions(outcome.folder.path, outcome.verdict)
+            remarks = [remark for extension in extensions if (remark := extension.remark())]
     if as_json:
-        click.echo(json.dumps(outcome.to_json() | ({"comparison": comparison.to_dict()} if comparison else {})))
+        click.echo(json.dumps(outcome.to_json() | {key: value for one in remarks for key, value in one.json.items()}))
         return
     path, with_explanation = outcome.folder.path, not (progress.quiet or outcome.failure or outcome.repair)
     if not progress.quiet:
         progress.print("")
-    if comparison:
-        click.echo(f"{comparison}\n")
+    for remark in remarks:
+        click.echo(f"{remark.text}\n")
     replay = Reproduction()
     if schedule and not outcome.failure:
         with warn_on_error(f"{path}: cannot compare the run with the original run"):

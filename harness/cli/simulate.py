@@ -321,9 +321,7 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
         click.echo(report_in(folder) or folder)
         click.echo(f"to repeat: {saver.command(seed)}")
     if options.ci:
-        from onethrone.harness.report.incident_hooks import NO_INCIDENTS  # slow to import
-
-        options.ci.write_run(folder, run.verdict, NO_INCIDENTS, "\n".join(run.failures))
+        options.ci.write_run(folder, run.verdict, "\n".join(run.failures))
     return exit_codes.for_verdict(run.valid)
 
 

@@ -1,19 +1,19 @@
 """Builds the report of a run: one HTML file that you can read offline or send to somebody.
 
-`build` turns a history and its verdict into a *view*, a dict with everything that the page shows. `outputs.page`
-renders the view with `page.html`, which includes one template from `sections` per section. The styles, the script and
-the data go into the same file. Its content security policy allows only our own script and styles, so text from a host
-is harmless even if a template forgets to escape it.
+`build` turns a history and its verdict into a `RunView`, with everything that the page shows. `outputs.page` renders
+the view with `page.html`, which includes one template per section. The styles, the script and the data go into the
+same file. Its content security policy allows only our own script and styles, so text from a host is harmless even if a
+template forgets to escape it.
 
+    view, section         what a page shows, and in which order
+    extension             the interface through which a plug-in adds to the page, with `page_labels`
     explanation, events   the "What happened" lines of a violation
-    changes               each leader change and its cause, in a run or in imported logs
-    elections             the tables of elections and lease failovers
+    changes               each leader change and its cause
+    elections             the tables of elections
     outages               what the servers did while there was no leader
-    incident_hooks        the interface through which `plugins.incidents` adds its parts
     server_logs           the server logs, aligned with the run's clock
     members               membership changes, and who was a member when
     clients               latency and throughput
-    applications          the downtime and the requests of the user's applications
     wording, advisors     what plug-ins add to the terminal's conclusion, the key figures and the next steps
     next_steps            the commands to run next
     inconclusive          why a run is inconclusive, and what to do about it

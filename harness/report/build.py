@@ -2,6 +2,7 @@
 
     history.jsonl --> timeline, clients, connectivity, the ops that prove a violation --> view
     verdict       --> headline, figures, guarantees, violations and warnings
+    plug-ins      --> further sections, layers of the timeline, labels (`extension`)
 
 Memory use grows with the number of state changes and faults, not with the number of client requests. The view has two
 parts: the values that the templates write as text and tables, and `data`, the columns that the page's script draws.
@@ -19,14 +20,14 @@ from onethrone.checker.analysis import failover_cost, run_stats
 from onethrone.checker.conclusions import scenarios
 from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.facts.table import Table
-from onethrone.checker.history import FILE_NAMES, Op, ordered, read
+from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.loading import load_readable
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import ImpactSentence
 from onethrone.harness.report import list_picture
-from onethrone.harness.report.changes.table import ROWS_MAX, most_important
+from onethrone.harness.report.changes.table import ROWS_MAX, ChangeTable, most_important
 from onethrone.harness.report.chart.connectivity import connectivity, table_of
 from onethrone.harness.report.chart.drawing import group_data, observed_period, run_data
 from onethrone.harness.report.chart.gaps import gap_data
@@ -38,8 +39,9 @@ from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.events.evidence import RunEvidence
-from onethrone.harness.report.events.sources import describe_op
+from onethrone.harness.report.events.sources import describe_op, plugin_sources
 from onethrone.harness.report.explanation import NO_EXPLANATION, Explanation, explain_violation
+from onethrone.harness.report.extension import LeaderAccount, PageExtension, ReportedRun, page_extensions, run_folder
 from onethrone.harness.report.faults import describe_latency, fault_row, fault_type_descriptions
 from onethrone.harness.report.figures import key_figures
 from onethrone.harness.report.formatting import (
@@ -52,12 +54,14 @@ from onethrone.harness.report.formatting import (
     visible,
 )
 from onethrone.harness.report.host_roles import role_label
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS, ImportedRunReport, IncidentHooks
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.members import member_table
 from onethrone.harness.report.next_steps import is_shrunk, known_finding, next_steps
+from onethrone.harness.report.page_labels import PageLabels, legend_of, usual_labels
+from onethrone.harness.report.section import ReportSection, core_sections
 from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
+from onethrone.harness.report.view import GeneralFacts, Row, RunView
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     NotedGroup,
@@ -72,11 +76,6 @@ from onethrone.harness.report.violations import (
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
 from onethrone.harness.results.timeline.timeline import Timeline
-from onethrone.plugins.applications.checker.ops import OF_APPLICATIONS
-from onethrone.plugins.applications.checker.verdict_part import summaries_of
-from onethrone.plugins.applications.report.events import worst_outage
-from onethrone.plugins.applications.report.section import ApplicationLanes, application_views
-from onethrone.plugins.leases.report.lease_view import LeaseView, lease_view
 
 PROOFS_MAX = 120
 """Maximum number of ops that are quoted as proof. A run may violate a guarantee every second for an hour."""
@@ -84,55 +83,53 @@ PROOF_LENGTH_MAX = 8_000
 UNDELIVERED_OF_MAX = 20
 """Maximum number of violations for which the page lists the messages that were lost."""
 
-Row = dict[str, Any]
-
-
-def _run_folder(history: Path) -> Path | None:
-    """Returns the run's folder, given that folder or its history file. Returns None for a standalone history file."""
-    if history.is_dir():
-        return history
-    return history.parent if history.name in FILE_NAMES else None
-
 
 class _Run:
     """Everything that the report collects in one pass over a history, plus the server logs."""
 
-    def __init__(
-        self,
-        history: Path,
-        group: str | None,
-        violations: Sequence[ViolationRecord],
-        imported: ImportedRunReport | None,
-    ) -> None:
+    def __init__(self, history: Path, verdict: Verdict, group: str | None) -> None:
+        violations = verdict.findings
+        self.extensions = page_extensions(history, verdict)
+        self.excerpt = next(filter(None, (extension.excerpt() for extension in self.extensions)), None)
+        preferred = [group, *(one.group for one in violations), self.excerpt.group if self.excerpt else None]
+        self.groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
+        """The names of the groups, with the timeline's group first."""
         in_order = dict.fromkeys(index for violation in violations for index in violation.ops)
         proof_indexes = set(list(in_order)[:PROOFS_MAX])
-        self.folder = _run_folder(history)
+        self.folder = run_folder(history)
         self.ops = 0
+        self.is_truncated = False
         self.header: dict[str, Any] = {}
         """The value of the first op, including the fields that the checker's type lacks."""
         self.proofs: dict[int, Op] = {}
         self.routes: set[str] = set()
-        """The proxies or Sentinels that clients sent requests through."""
+        """The proxies or coordinators that clients sent requests through."""
         self.clients = ClientRequests()
-        self.applications = ApplicationLanes()
         self.lines = HistoryLines(proof_indexes)
         self.logs = ServerLogs()
         reader = read(history)
-        ops = reader if imported is None else imported.select_ops(reader, proof_indexes)
-        self.timeline = Timeline(group)
+        self.timeline = Timeline(self.groups[0] if self.groups else None)
         self.record = RunEvidence(self.timeline, violations, is_shrunk(history), self.logs)
-        for op in ordered(self._collect(ops, proof_indexes)):
+        for op in ordered(self._collect(reader, proof_indexes)):
             self.record.feed(op)
         self.logs.read(self.folder, self.timeline)
         self.reader_notes = reader.notes
-        self.hosts = {host: self._host(host) for host in self.timeline.transitions}
-        self.lanes = {host: self._host(host) for host in self.timeline.lanes}
+        self.hosts = list(self.timeline.transitions)
+        self.lanes = list(self.timeline.lanes)
         """Everything that has a lane on the timeline: the `hosts`, followed by the services."""
+        if self.excerpt:
+            self.table = load_readable(islice(read(history), 1))
+        else:
+            self.table = table_of(read(history), self.timeline)
 
     def _collect(self, ops: Iterable[Op], proof_indexes: set[int]) -> Iterator[Op]:
         """Feeds each op to the collectors that accept file order, and yields non-client ops for sorting by time."""
         for op in ops:
             self.ops += 1
+            is_essential = op.index in proof_indexes or op.process == "controller"
+            if self.excerpt and op.index not in self.excerpt.indexes and not is_essential:
+                self.is_truncated = True
+                continue
             self.lines.feed(op)
             self.logs.feed(op)
             if op.index in proof_indexes:
@@ -143,17 +140,16 @@ class _Run:
                 yield op
                 continue
             self.record.feed(op)
-            if op.f in OF_APPLICATIONS:
-                self.applications.feed(op)
+            if any(extension.take_request(op) for extension in self.extensions):
                 continue
             self.clients.feed(op)
             if op.via:
                 self.routes.add(op.via)
 
-    def _host(self, host: str) -> dict[str, str]:
+    def describe_host(self, host: str, label: str | None) -> dict[str, str]:
         """Returns the display fields of a server or service: its name, server ID, role, address and system.
 
-        The script draws a lane according to its `role`, while `label` is the role in words.
+        The script draws a lane according to its `role`, while `label` is the role in words. A plug-in may supply that.
         """
         server = as_dict(as_dict(self.header.get("ensemble")).get(host))
         is_service, run = host in self.timeline.services, self.timeline.run
@@ -163,140 +159,170 @@ class _Run:
             "name": visible(format_value(server.get("name")) if is_service else host),
             "sid": format_value(server.get("sid")),
             "role": format_value(server.get("role")) or "participant",
-            "label": role_label(run, host, self.routes) if run else "",
+            "label": role_label(run, host, self.routes, label) if run else "",
             "address": format_value(server.get("address")),
             "system": "" if server.get("system") == host else format_value(server.get("system")),
         }
 
 
-def build(
-    history: Path, verdict: Verdict, group: str | None = None, incidents: IncidentHooks = NO_INCIDENTS
-) -> dict[str, Any]:
-    """Builds the view of a run: a dict with everything that the report's templates and script need.
+class _Chart:
+    """The timeline of a page: the core's lanes for each group, and the plug-ins' layers."""
+
+    def __init__(self, history: Path, verdict: Verdict, run: _Run) -> None:
+        self._run, self._verdict = run, verdict
+        self.lanes = Lanes(run.timeline)
+        rows_max = min(ROWS_MAX, ELECTIONS_MAX // min(len(run.groups) or 1, GROUPS_MAX))
+        self.other_groups = {
+            name: _other_group(name, ops, run, self.lanes, verdict.findings, rows_max)
+            for name, ops in histories_of(history, run.groups[1:])
+        }
+        self.on_timeline = {name: index for index, name in enumerate([*run.groups[:1], *self.other_groups])}
+        self.reported = ReportedRun(run.timeline, run.table, run.record.named, list(self.on_timeline), run.is_truncated)
+        self.layers = [extension.layer(self.reported) for extension in run.extensions]
+        roles = {host: role for layer in self.layers for host, role in layer.host_roles.items()}
+        self.hosts = {host: run.describe_host(host, roles.get(host)) for host in run.lanes}
+
+    def data(self, opening: Explanation, rows: list[ViolationRow], noted: list[NotedGroup], messages: Messages) -> Row:
+        """Returns the JSON that the scripts draw."""
+        run, timeline = self._run, self._run.timeline
+        links, outages = connectivity(run.table, timeline), run_stats.outages(run.table)
+        groups = {name: data for name, (data, _) in self.other_groups.items()}
+        marks = [mark for layer in self.layers for mark in layer.marks]
+        strips = {key: value for layer in self.layers for key, value in layer.strips.items()}
+        data = {
+            **run_data(timeline, self.lanes, opening, rows, _noted_on_page(noted), self.on_timeline, marks, strips),
+            **group_data(timeline, run.lanes, self.lanes, links, outages),
+            "hosts": list(self.hosts.values()),
+            "ops": run.lines.columns(),
+            "clients": run.clients.columns(self._verdict.without_write),
+            "gaps": gap_data(self._verdict.gaps, self.on_timeline),
+            "messages": messages.columns,
+        }
+        for layer in self.layers:
+            data.update(layer.data)
+            groups = {name: {**own, **layer.group_data.get(name, {})} for name, own in groups.items()}
+        return data | {"groups": list(groups.values())}
+
+
+class _WhoLed:
+    """The leader changes and the opening explanation, from the plug-ins or else from the servers' elections."""
+
+    def __init__(self, run: _Run, reported: ReportedRun, verdict: Verdict, rows: Sequence[ViolationRow]) -> None:
+        accounts = [extension.leaders(reported) for extension in run.extensions]
+        self.elections: ElectionView | None = None
+        if all(account.changes is None for account in accounts):
+            self.elections = election_view(run.timeline, run.table, run.logs, verdict.findings)
+            accounts.append(LeaderAccount(changes=self.elections.changes, outage=self.elections.longest_outage))
+        # An outage that a plug-in measured on top of the election is closer to what users felt, so it comes first.
+        accounts.sort(key=lambda account: account.changes is not None)
+        self.changes = next(account.changes for account in accounts if account.changes is not None)
+        self.opening = opening = _opening(run.record, verdict, rows, accounts)
+        if any(account.quotes_whole_period for account in accounts):
+            self.log = run.logs.during(opening.servers, opening.focus)
+        else:
+            self.log = run.logs.leading_to(line.op for line in opening.lines if line.op is not None)
+
+
+def build(history: Path, verdict: Verdict, group: str | None = None) -> RunView:
+    """Builds the view of a run.
 
     Args:
         history: A history file, or a run's folder.
         verdict: The verdict on that history.
         group: The group for the timeline, in a run with many. Default: the group of the first violation.
-        incidents: Supplies the parts for a run that was imported from logs, or that repeats an incident.
 
     Raises:
         HistoryError: The history cannot be read.
     """
-    violations, imported = verdict.findings, incidents.imported_run(history, verdict)
-    preferred = [group, *(violation.group for violation in violations), imported.group if imported else None]
-    groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
-    run = _Run(history, groups[0] if groups else None, violations, imported)
-    view = _view(history, verdict, run, groups, imported)
-    if imported is not None:
-        return imported.adapt_view(view, run.timeline, list(run.hosts))
-    return view | {"comparison": run.folder and incidents.compare_with_incident(run.folder, verdict.words)}
-
-
-def _view(history: Path, verdict: Verdict, run: _Run, groups: list[str], imported: ImportedRunReport | None) -> Row:
-    """Assembles the view from the collected run. `groups` has the group names, with the timeline's group first."""
-    violations, noted = verdict.findings, noted_groups(verdict)
-    timeline, facts = run.timeline, _facts(run)
-    table = load_readable(islice(read(history), 1)) if imported else table_of(read(history), timeline)
-    links, outages = connectivity(table, timeline), run_stats.outages(table)
-    lanes = Lanes(timeline)
-    messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
-    rows = _violation_rows(run, violations, messages)
-    rows_max = min(ROWS_MAX, ELECTIONS_MAX // min(len(groups) or 1, GROUPS_MAX))
-    other_groups = {
-        name: _other_group(name, ops, run, lanes, violations, rows_max)
-        for name, ops in histories_of(history, groups[1:])
-    }
-    on_timeline = {name: index for index, name in enumerate([*groups[:1], *other_groups])}
-    lease = lease_view(timeline, table, violations, verdict.noted)
-    who_led = imported or lease or election_view(timeline, table, run.logs, violations)
-    opening = _opening(run.record, verdict, rows, who_led)
-    leaders = _leader_metrics(timeline, table, verdict)
-    view: dict[str, Any] = {
-        "run": facts,
-        "folder": str(folders.resolve(history)),
-        "rerun": rerun_command(folders.resolve(history), options=verdict.policy_options),
-        "opening": opening,
-        "applications": application_views(verdict, timeline),
-        "on_timeline": on_timeline,
-        "finding": known_finding(verdict, timeline),
-        "next_steps": next_steps(folders.resolve(history), verdict, timeline),
-        "words": timeline.words,
-        "explanation_log": run.logs.leading_to(line.op for line in opening.lines if line.op is not None),
-        **_verdict_view(verdict, rows),
-        "figures": key_figures(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
-        "noted": noted,
-        "replay_command": _replay_command(run.folder, rows),
-        "proofs": [_proof_row(op, timeline) for op in run.proofs.values()],
-        "guarantees": [
+    run = _Run(history, verdict, group)
+    timeline, facts, folder, noted = run.timeline, _facts(run), folders.resolve(history), noted_groups(verdict)
+    messages = read_messages(run.folder, run.hosts, [span_of(finding) for finding in verdict.findings])
+    rows = _violation_rows(run, verdict.findings, messages)
+    chart = _Chart(history, verdict, run)
+    who_led = _WhoLed(run, chart.reported, verdict, rows)
+    leaders = _leader_metrics(timeline, run.table, verdict)
+    data = chart.data(who_led.opening, rows, noted, messages)
+    labels = _labels(run, chart, leaders["leaderships"], "health" in data)
+    return RunView(
+        sections=_sections(run.extensions, chart.reported, who_led.changes),
+        labels=labels,
+        words=timeline.words,
+        election=timeline.election,
+        run=facts,
+        folder=str(folder),
+        hosts=[chart.hosts[host] for host in run.hosts],
+        roles={host["name"]: host["label"] for host in chart.hosts.values() if host["label"]},
+        scripts=tuple(layer.script for layer in chart.layers if layer.script),
+        styles=tuple(layer.style for layer in chart.layers if layer.style),
+        verdict=headline(verdict),
+        reason_groups=group_reasons(verdict),
+        impact=_printable(verdict.impact, verdict),
+        warning_impact=_printable(verdict.warning_impact, verdict),
+        accepted_impact=_printable(verdict.accepted_impact, verdict),
+        exceeded_limits=failover_cost.describe_exceeded_limits(verdict.violations),
+        unharmed=verdict.unharmed,
+        untestable=visible(Untestable(verdict.untestable.faults).sentence),
+        figures=key_figures(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
+        opening=who_led.opening,
+        explanation_log=who_led.log,
+        finding=known_finding(verdict, timeline),
+        data=data,
+        legend=legend_of(labels) | {name: text for layer in chart.layers for name, text in layer.legend.items()},
+        on_timeline=chart.on_timeline,
+        violated=by_impact(rows, verdict.impact, verdict),
+        warned=by_impact(rows, verdict.warning_impact, verdict),
+        violation_count=len(verdict.violations),
+        warning_count=len(verdict.warnings),
+        noted=noted,
+        guarantees=[
             guarantee_row(result, facts["explanations"], timeline.words, verdict.plugins) for result in verdict.results
         ],
-        "groups": group_rows(groups, verdict, timeline, violations),
-        "hosts": list(run.hosts.values()),
-        "roles": {host["name"]: host["label"] for host in run.lanes.values() if host["label"]},
-        "faults": _fault_table(timeline),
-        **({"members": members} if (members := member_table(timeline)) else {}),
-        "clients": run.clients.view(),
-        "leaders": leaders,
-        "changes": who_led.changes,
-        "elections": who_led if isinstance(who_led, ElectionView) else None,
-        "group_elections": {name: view for name, (_, view) in other_groups.items()},
-        "notes": [*_notes(run, lanes, verdict), *messages.notes, *run.logs.notes],
-        "data": run_data(timeline, lanes, opening, rows, _noted_on_page(noted), on_timeline)
-        | group_data(timeline, list(run.lanes), lanes, links, outages)
-        | {"hosts": list(run.lanes.values()), "ops": run.lines.columns()}
-        | {"clients": run.clients.columns(verdict.without_write), "gaps": gap_data(verdict.gaps, on_timeline)}
-        | ({"applications": run.applications.data(verdict, timeline.now)} if summaries_of(verdict) else {})
-        | {"messages": messages.columns, "groups": [data for data, _ in other_groups.values()]},
-        "logs": excerpt(run.logs, timeline, violations),  # last, since the other parts cite lines
-    }
-    if lease is None:
-        return view
-    return view | {
-        "lease": lease,
-        "election": timeline.election,
-        "run": facts | {"quorum": "", "deadlines": []},  # These belong to the lock service, which is not under test.
-        "data": view["data"] | lease.data,
-        "explanation_log": run.logs.during(opening.servers, opening.focus),
-    }
+        proofs=[_proof_row(op, timeline) for op in run.proofs.values()],
+        changes=who_led.changes,
+        elections=who_led.elections,
+        leaders=leaders,
+        failovers=verdict.failovers,
+        groups=group_rows(run.groups, verdict, timeline, verdict.findings),
+        group_elections={name: elections for name, (_, elections) in chart.other_groups.items()},
+        members=member_table(timeline),
+        clients=run.clients.view(),
+        longest_without_write=verdict.without_write,
+        reported_errors=_reported_errors(verdict),
+        faults=_fault_table(timeline),
+        rerun=rerun_command(folder, options=verdict.policy_options),
+        next_steps=next_steps(folder, verdict, timeline),
+        replay_command=_replay_command(run.folder, rows),
+        notes=_notes(run, chart.lanes, verdict, messages),
+        logs=excerpt(run.logs, timeline, verdict.findings),  # last, since the other parts cite lines
+    )
 
 
 def _opening(
-    evidence: RunEvidence,
-    verdict: Verdict,
-    rows: Sequence[ViolationRow],
-    who_led: ImportedRunReport | LeaseView | ElectionView,
+    evidence: RunEvidence, verdict: Verdict, rows: Sequence[ViolationRow], accounts: Sequence[LeaderAccount]
 ) -> Explanation:
     """Returns the explanation on the first screen: that of the worst finding, or else of the longest outage."""
-    if not isinstance(who_led, LeaseView | ElectionView):
-        # The page of imported logs is about their incident, unless they prove a violation.
-        return rows[0].explanation if verdict.violations else who_led.explanation
+    for account in accounts:
+        if account.explanation and not verdict.violations:
+            return account.explanation
     if rows:
         return rows[0].explanation
-    outage = worst_outage(verdict) or who_led.longest_outage
+    outage = next((account.outage for account in accounts if account.outage), None)
     return explain_violation(evidence, outage) if outage else NO_EXPLANATION
 
 
-def _verdict_view(verdict: Verdict, rows: list[ViolationRow]) -> Row:
-    """Returns the parts of the view that only restate the verdict. `rows` has a row for each of its findings."""
-    return {
-        "verdict": headline(verdict),
-        "reason_groups": group_reasons(verdict),
-        "impact": _printable(verdict.impact, verdict),
-        "warning_impact": _printable(verdict.warning_impact, verdict),
-        "accepted_impact": _printable(verdict.accepted_impact, verdict),
-        "exceeded_limits": failover_cost.describe_exceeded_limits(verdict.violations),
-        "unharmed": verdict.unharmed,
-        "untestable": visible(Untestable(verdict.untestable.faults).sentence),
-        "violated": by_impact(rows, verdict.impact, verdict),
-        "warned": by_impact(rows, verdict.warning_impact, verdict),
-        "violation_count": len(verdict.violations),
-        "warning_count": len(verdict.warnings),
-        "failovers": verdict.failovers,
-        "setting_results": verdict.settings,
-        "longest_without_write": verdict.without_write,
-        "reported_errors": _reported_errors(verdict),
-    }
+def _labels(run: _Run, chart: _Chart, leaderships: int, has_health_checks: bool) -> PageLabels:
+    roles = [chart.hosts[host]["role"] for host in run.hosts]
+    labels = usual_labels(run.timeline.words, roles, leaderships, has_health_checks)
+    for extension in run.extensions:
+        labels = extension.relabel(chart.reported, labels)
+    return labels
+
+
+def _sections(extensions: Iterable[PageExtension], run: ReportedRun, changes: ChangeTable) -> list[ReportSection]:
+    sections = core_sections(f"{run.timeline.words.group.capitalize()}s", changes.title)
+    sections += [section for extension in extensions for section in extension.sections(run)]
+    by_id = {section.id: section for section in sections}
+    return sorted(by_id.values(), key=lambda section: (section.rank, section.id))
 
 
 # ---- text and tables -----------------------------------------------------------------------------------------------
@@ -316,13 +342,13 @@ def _noted_on_page(groups: Iterable[NotedGroup]) -> list[ViolationRecord]:
 def _printable(sentences: Iterable[ImpactSentence], verdict: Verdict) -> list[ImpactSentence]:
     """Returns the impact sentences with their control characters escaped.
 
-    In a run with applications, sentences about the cluster also get its name.
+    If the run tests more than the cluster, sentences about the cluster also get its name.
     """
     named = (with_subject(impact, verdict) for impact in sentences)
     return [impact._replace(text=visible(impact.text), advice=visible(impact.advice)) for impact in named]
 
 
-def _facts(run: _Run) -> dict[str, Any]:
+def _facts(run: _Run) -> GeneralFacts:
     """Returns the run's general facts for the templates, such as its name, system, seed, settings and deadlines."""
     header = run.header
     programs = header.get("programs")
@@ -415,7 +441,8 @@ def _summary(op: Op, timeline: Timeline) -> str:
         parts = (words.role(str(value.get("role"))), phase, epoch is not None and f"{words.epoch} {epoch}")
         role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
         return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
-    if op.f in ("act", "lead", "want", "reconfigure") or is_custom(op) or note_text(op) is not None:
+    has_clause = isinstance(op.process, str) and any(op.f in source.clauses for source in plugin_sources(timeline))
+    if has_clause or op.f == "reconfigure" or is_custom(op) or note_text(op) is not None:
         return visible(describe_op(op, timeline))
     if op.process == "nemesis":
         return visible(f"{value.get('fault')} {value.get('step')} on {format_value(value.get('hosts'))}")
@@ -468,7 +495,7 @@ def _reported_errors(verdict: Verdict) -> list[Row]:
     ]
 
 
-def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
+def _notes(run: _Run, lanes: Lanes, verdict: Verdict, messages: Messages) -> list[str]:
     """Returns the report's notes: why the run is inconclusive, what was not tested, and what the page omits."""
     notes = [*verdict.reasons, *(f"Could not test {line}" for line in verdict.untestable.reasons), *verdict.notes]
     if verdict.scenarios:
@@ -482,7 +509,10 @@ def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
         )
     if lanes.evidence.full:
         notes.append("Some election evidence was omitted to keep this page small. See history.jsonl.")
-    return [visible(note) for note in notes]
+    notes = [*map(visible, notes), *messages.notes, *run.logs.notes]
+    if run.is_truncated:
+        notes.append("The history is too long for this page, so the timeline shows only part of each server's states.")
+    return notes
 
 
 def _other_group(
@@ -495,5 +525,5 @@ def _other_group(
         timeline.feed(op)
     timeline.now, timeline.services = run.timeline.now, run.timeline.services
     table = table_of(ops, timeline)
-    data = group_data(timeline, list(run.lanes), lanes, connectivity(table, timeline), run_stats.outages(table))
+    data = group_data(timeline, run.lanes, lanes, connectivity(table, timeline), run_stats.outages(table))
     return data, election_view(timeline, table, run.logs, violations, rows_max)

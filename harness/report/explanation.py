@@ -29,7 +29,7 @@ from onethrone.harness.report.events import grouping
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import RunEvent
 from onethrone.harness.report.events.log_differences import LogDifference, log_differences
-from onethrone.harness.report.events.sources import SOURCES, all_events, describe_op
+from onethrone.harness.report.events.sources import all_events, describe_op, plugin_sources, sources_of
 from onethrone.harness.report.events.window import ExplainedPeriod, window_of
 from onethrone.harness.report.formatting import sentence, timestamp, visible
 from onethrone.harness.results.timeline.timeline import Timeline
@@ -123,7 +123,7 @@ def explain_violation(evidence: RunEvidence, finding: ViolationRecord, is_brief:
     `is_brief` leaves out what is too slow for each of hundreds of findings: the logs, and the `parts` of lines.
     """
     timeline = evidence.timeline_of(finding)
-    about = [event for source in SOURCES for event in source.about(evidence, finding)]
+    about = [event for source in sources_of(timeline) for event in source.about(evidence, finding)]
     window = window_of(evidence, finding, about)
     of_run = all_events(evidence, timeline)
     events = [
@@ -239,6 +239,6 @@ def _focus(harm: tuple[int, int], lines: list[ExplanationLine], end: int) -> tup
 
 
 def _sentence(clause: str, timeline: Timeline) -> str:
-    """Returns a clause as a printable sentence, in which the name of a host or an application keeps its case."""
-    names = [*timeline.lanes, *timeline.run.applications] if timeline.run else timeline.lanes
-    return sentence(clause, names)
+    """Returns a clause as a printable sentence, in which names keep their case."""
+    names = [name for source in plugin_sources(timeline) for name in source.names(timeline)]
+    return sentence(clause, [*timeline.lanes, *names])

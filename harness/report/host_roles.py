@@ -1,4 +1,4 @@
-"""Labels each host with its role, so that a report can say "n1 (lock service)" and not just "n1".
+"""Labels each host with its role, so that a report can say "n1 (witness)" and not just "n1".
 
 An ordinary voting server has no label.
 """
@@ -10,22 +10,21 @@ from collections.abc import Collection
 from onethrone.checker.model.schema import RunOp, ServerEntry
 
 
-def role_label(run: RunOp, host: str, routes: Collection[str]) -> str:
+def role_label(run: RunOp, host: str, routes: Collection[str], supplied: str | None = None) -> str:
     """Returns the role of a server or service, such as "DCS", or "" for an ordinary server.
 
-    `routes` are the `via` values of Onethrone's own clients, such as "haproxy:5000".
+    `routes` are the `via` values of Onethrone's own clients, such as "haproxy:5000". `supplied` is the role that a
+    plug-in gave the host.
     """
     if host in run.coordinators:
         return f"with {_coordinator(run)}" if host in run.ensemble else _coordinator(run)
+    if supplied:
+        return supplied
     if service := run.services.get(host):
         is_proxy = any(route.partition(":")[0] == (service.name or host) for route in routes)
-        if any(application.host == host for application in run.applications.values()):
-            return "application"
         return "proxy" if is_proxy else "service"
     if (server := run.ensemble.get(host)) is None:
         return ""
-    if run.lease is not None:
-        return "candidate" if server.role == "candidate" else "lock service"
     return _member(run, host, server)
 
 

@@ -14,7 +14,6 @@ from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 
 def write_verdict(
@@ -48,5 +47,5 @@ def write_verdict(
             remedy=f"Free up disk space, then run `onethrone report {folder.path}` to write the report.",
         ) from None
     if report or failure:
-        report_run(folder.path, verdict, INCIDENTS)
+        report_run(folder.path, verdict)
     return verdict

@@ -9,7 +9,6 @@ import msgspec
 from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.report import report_run
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS
 from onethrone.harness.results import verdict_file
 from onethrone.harness.simulator.simulated_run import INPUTS, NAME, RunInputs, SimulatedRun
 
@@ -25,7 +24,7 @@ def save_run(run: SimulatedRun, folder: Path) -> None:
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")
     (folder / "history.jsonl").write_bytes(run.history())
     verdict_file.write(run.verdict, folder / "results.json")
-    report_run(folder, run.verdict, NO_INCIDENTS)
+    report_run(folder, run.verdict)
 
 
 def plan_of(run: SimulatedRun) -> Plan:

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.key_files import KeyFiles
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.rules import PlanRules
+    from onethrone.harness.report.events.interface import EventSource
+    from onethrone.harness.report.extension import PageExtension
     from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
@@ -169,6 +171,18 @@ def _lose_replies() -> FaultType:
     return LoseReplies()
 
 
+def _page() -> type[PageExtension]:
+    from onethrone.plugins.applications.report.page import ApplicationsPage
+
+    return ApplicationsPage
+
+
+def _events() -> EventSource:
+    from onethrone.plugins.applications.report.events import SOURCE
+
+    return SOURCE
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
@@ -183,7 +197,7 @@ PLUGIN = Plugin(
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),
-    report=(Reporting(wording=_wording),),
+    report=(Reporting(page=_page, events=_events, wording=_wording),),
     options=(_OPTIONS,),
     planning=(Planning(rules=_plan_rules, steps=_option_steps, key_files=_key_files, packing=_packing, rank=90),),
     scenarios=(

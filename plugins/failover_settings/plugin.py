@@ -8,6 +8,7 @@ from onethrone.plugin import Plugin, Reporting
 
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
+    from onethrone.harness.report.extension import PageExtension
     from onethrone.harness.report.wording import VerdictWording
 
 
@@ -23,9 +24,15 @@ def _wording() -> VerdictWording:
     return SettingWording()
 
 
+def _page() -> type[PageExtension]:
+    from onethrone.plugins.failover_settings.page import SettingsPage
+
+    return SettingsPage
+
+
 PLUGIN = Plugin(
     name="failover_settings",
     summary="Checks that a primary's failover settings do what they promise.",
     checks=(_checks,),
-    report=(Reporting(wording=_wording),),
+    report=(Reporting(page=_page, wording=_wording),),
 )

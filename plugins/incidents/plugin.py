@@ -11,6 +11,8 @@ from onethrone.plugin import Planning, Plugin, Reporting
 if TYPE_CHECKING:
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.plan.option_steps import OptionSteps
+    from onethrone.harness.report.elections.leader_changes import ChangeFinder
+    from onethrone.harness.report.extension import PageExtension
     from onethrone.harness.report.wording import VerdictWording
 
 
@@ -50,6 +52,18 @@ def _option_steps() -> OptionSteps:
     return IncidentSteps()
 
 
+def _page() -> type[PageExtension]:
+    from onethrone.plugins.incidents.report.page import IncidentPage
+
+    return IncidentPage
+
+
+def _changes() -> ChangeFinder:
+    from onethrone.plugins.incidents.report.page import find_changes
+
+    return find_changes
+
+
 PLUGIN = Plugin(
     name="incidents",
     summary="Turns the logs of a real incident into a run.",
@@ -63,6 +77,6 @@ PLUGIN = Plugin(
         Offer("onethrone", "import_logs", _import_logs),
     ),
     history=(_history,),
-    report=(Reporting(wording=_wording),),
+    report=(Reporting(page=_page, changes=_changes, file="incident.json", wording=_wording),),
     planning=(Planning(steps=_option_steps, file="incident.json"),),
 )

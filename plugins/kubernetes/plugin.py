@@ -21,9 +21,12 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.plan.rules import PlanRules
+    from onethrone.harness.report.events.interface import EventSource
+    from onethrone.harness.report.extension import PageExtension
     from onethrone.harness.report.wording import VerdictWording
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
+    from onethrone.harness.results.timeline.timeline import TimelineTracker
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
     from onethrone.harness.runs.series.extension import SeriesRules
@@ -181,6 +184,24 @@ def _delete_pod() -> FaultType:
     return DeletePod()
 
 
+def _page() -> type[PageExtension]:
+    from onethrone.plugins.kubernetes.report.page import PodsPage
+
+    return PodsPage
+
+
+def _events() -> EventSource:
+    from onethrone.plugins.kubernetes.report.events import SOURCE
+
+    return SOURCE
+
+
+def _tracker() -> type[TimelineTracker]:
+    from onethrone.plugins.kubernetes.report.tracker import KubeletTracker
+
+    return KubeletTracker
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -192,7 +213,7 @@ PLUGIN = Plugin(
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),
-    report=(Reporting(wording=_wording),),
+    report=(Reporting(page=_page, events=_events, tracker=_tracker, wording=_wording),),
     commands=(
         Subcommand(
             "kubernetes",

@@ -16,6 +16,7 @@ from onethrone.nemesis import pairs
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.checker.store_failovers import NO_STORE_FAILOVER
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
+from onethrone.plugins.leases.tracker import leaderships_in
 
 
 class _LeaseFailovers(ElectionCounting):
@@ -30,7 +31,7 @@ class _LeaseFailovers(ElectionCounting):
     target_names = MappingProxyType({"working": "candidate working as leader", "waiting": "waiting candidate"})
 
     def leaderships(self, timeline: Timeline) -> int:
-        return timeline.lease_leaderships.count
+        return leaderships_in(timeline).count
 
     def failovers(self, timeline: Timeline) -> Iterator[TimedFailover]:
         for failover in lease_failovers_of(timeline):

@@ -41,6 +41,7 @@ from onethrone.plugins.failover_times.schedules import RECOVERY_S, shuffled
 from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
 from onethrone.plugins.leases.systems import parts
+from onethrone.plugins.leases.tracker import leaderships_in
 
 HARMLESS_LEASES = 0.1
 """A CPU stall below this share of a lease does not spoil a round, since failover times vary by more."""
@@ -114,7 +115,7 @@ class _LeaseRounds(RoundsReader):
 
     def measure(self, round_: Round, fault: InjectedFault, end_ns: int) -> Round:
         """Returns `round_` with the time until another candidate took over, the overlap, and the outcome."""
-        start_ns, leaderships = fault.took_effect, self.timeline.lease_leaderships
+        start_ns, leaderships = fault.took_effect, leaderships_in(self.timeline)
         hit = set(fault.targets).difference(self.timeline.voters)  # empty if only the lock service was hit
         rivals = [span for span, leadership in leaderships.spans() if hit and leadership.host not in hit]
         first_ns = next((span.since for span in rivals if span.until > start_ns and span.since < end_ns), None)

@@ -14,6 +14,7 @@ from onethrone.plugins.known_bugs.finding_signatures import SLACK_NS, SignatureE
 from onethrone.plugins.known_bugs.findings import KnownBug
 from onethrone.plugins.leases.checker.run_part import lease_terms
 from onethrone.plugins.leases.timeline import LeaseLeadership
+from onethrone.plugins.leases.tracker import leaderships_in, lease_in, store_version
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -39,13 +40,13 @@ def _libraries(timeline: Timeline) -> dict[str, str]:
     Library names are normalized, because PyPI treats `-`, `_` and `.` alike.
     """
     libraries = timeline.run.libraries if timeline.run else {}
-    store = {f"{timeline.lease.store}-server": timeline.store_version} if timeline.lease else {}
+    store = {f"{lease.store}-server": store_version(timeline)} if (lease := lease_in(timeline)) else {}
     return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()} | store
 
 
 def _lease_ns(run: SignatureEvidence) -> int:
     """The duration of the lease, or 0 if the system has no lease."""
-    return run.timeline.lease.duration_ns if run.timeline.lease else 0
+    return lease.duration_ns if (lease := lease_in(run.timeline)) else 0
 
 
 def _isolates(fault: InjectedFault, host: str, run: SignatureEvidence) -> bool:
@@ -58,7 +59,7 @@ def _older_leadership(violation: ViolationRecord, run: SignatureEvidence) -> Lea
     if violation.code != "overlap" or violation.explained_by or violation.since is None:
         return None
     older = next((host for host in violation.servers if host != violation.leader), "")
-    earlier = [own for own in run.timeline.lease_leaderships.of(older) if own.since <= violation.since]
+    earlier = [own for own in leaderships_in(run.timeline).of(older) if own.since <= violation.since]
     return earlier[-1] if earlier else None
 
 
@@ -116,7 +117,7 @@ def renews_expired_lock(violation: ViolationRecord, run: SignatureEvidence) -> b
     """Returns True if a candidate took over from a paused leader, which then resumed work and never noticed."""
     if violation.code != "overlap" or violation.explained_by or violation.since is None or len(violation.servers) != 2:
         return False
-    leaderships = run.timeline.lease_leaderships
+    leaderships = leaderships_in(run.timeline)
     for pause in run.faults_during(violation.since - SLACK_NS, violation.since):
         resumed = run.timeline.until(pause) + SLACK_NS
         for paused, successor in permutations(violation.servers):
@@ -134,7 +135,7 @@ def expired_waiter_wins(violation: ViolationRecord, run: SignatureEvidence) -> b
     if violation.code != "token-reused" or len(violation.servers) < 2:
         return False
     for host in violation.servers:
-        leaderships = [own for own in run.timeline.lease_leaderships.of(host) if own.since <= violation.time]
+        leaderships = [own for own in leaderships_in(run.timeline).of(host) if own.since <= violation.time]
         for partition in run.faults:
             # A lease is renewed when a third of it is over, so a partition of half its length may be enough.
             is_long = 2 * (run.timeline.until(partition) - partition.since) >= _lease_ns(run)
@@ -160,7 +161,7 @@ def _revoked_leaderships(run: SignatureEvidence) -> Iterator[LeaseLeadership]:
         )
         if hang.type != "disk-slow" or ended - hang.since <= _lease_ns(run) or not was_replaced:
             continue
-        for own in run.timeline.lease_leaderships.all:
+        for own in leaderships_in(run.timeline).all:
             ends_with_hang = own.since <= hang.since and -SLACK_NS <= own.until - ended <= _lease_ns(run)
             is_only_fault = run.faults_during(hang.since, own.until + SLACK_NS) == [hang]
             if ends_with_hang and is_only_fault and own.host in hosts_with_errors and _stopped_by_itself(own, run):

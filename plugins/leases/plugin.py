@@ -19,8 +19,13 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.plan.system_inputs import SystemInputs
+    from onethrone.harness.report.elections.leader_changes import ChangeFinder
+    from onethrone.harness.report.events.interface import EventSource
+    from onethrone.harness.report.extension import PageExtension
     from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.results.timeline.timeline import TimelineTracker
     from onethrone.harness.runs.activity import Activity
+    from onethrone.harness.runs.live_view.status import ElectionStatus
     from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
     from onethrone.nemesis.scenario import ScenarioSet
@@ -188,6 +193,36 @@ def _schedules() -> ScenarioSet:
     return LeaseSchedules()
 
 
+def _page() -> type[PageExtension]:
+    from onethrone.plugins.leases.report.page import LeasePage
+
+    return LeasePage
+
+
+def _events() -> EventSource:
+    from onethrone.plugins.leases.report.events import SOURCE
+
+    return SOURCE
+
+
+def _changes() -> ChangeFinder:
+    from onethrone.plugins.leases.report.failovers import find_changes
+
+    return find_changes
+
+
+def _tracker() -> type[TimelineTracker]:
+    from onethrone.plugins.leases.tracker import CandidateTracker
+
+    return CandidateTracker
+
+
+def _status() -> type[ElectionStatus]:
+    from onethrone.plugins.leases.report.live_view import LeaseStatus
+
+    return LeaseStatus
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
@@ -230,7 +265,9 @@ PLUGIN = Plugin(
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),
-    report=(Reporting(wording=_wording),),
+    report=(
+        Reporting(page=_page, events=_events, changes=_changes, tracker=_tracker, status=_status, wording=_wording),
+    ),
     options=(_OPTIONS,),
     planning=(Planning(rules=_plan_rules, steps=_option_steps, system_inputs=_system_inputs),),
     scenarios=(

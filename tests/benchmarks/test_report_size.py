@@ -169,7 +169,7 @@ def test_the_report_of_a_hundred_thousand_transitions_is_small_opens_fast_and_zo
     history = an_hour(TRANSITIONS).write(tmp_path / "history.jsonl")
     began = time.perf_counter()
     view = build(history, verdict([60 * S * minute for minute in range(1, 60)]))
-    view["data"]["messages"] = columns(chatter(3600), HOSTS, list(range(MESSAGES_MAX)))
+    view.data["messages"] = columns(chatter(3600), HOSTS, list(range(MESSAGES_MAX)))
     report = tmp_path / "report.html"
     report.write_text(render(view, "onethrone run --seed 1"), encoding="utf-8")
     written_s = time.perf_counter() - began

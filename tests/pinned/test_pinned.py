@@ -203,7 +203,11 @@ def of_file(file: Path, folder: Path) -> str:
 
 def of_report(history: Path, verdict: Verdict, folder: Path) -> Digests:
     """What the page writes as words and tables, and the columns that its timeline draws."""
-    data = report_data(history, verdict)
+    # The snapshots cover the page's layout and its fixed wording.
+    layout = ("sections", "labels", "legend", "election", "scripts", "styles")
+    data = {part: value for part, value in vars(report_data(history, verdict)).items() if part not in layout}
+    if data["members"] is None:
+        del data["members"]
     columns = data.pop("data")
     return {part: digest_of_value(value, folder) for part, value in data.items()} | {
         f"data: {part}": digest_of_value(value, folder) for part, value in columns.items()

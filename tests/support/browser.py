@@ -15,7 +15,6 @@ from playwright.sync_api import Browser, Dialog, Page, expect, sync_playwright
 
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report import write_report
-from onethrone.plugins.incidents.report.hooks import INCIDENTS
 from tests.support.report_histories import ReportHistoryBuilder
 
 ARGS = [
@@ -70,7 +69,7 @@ def open_report(chromium: Browser, tmp_path: Path) -> Iterator[Open]:
     def open_page(source: ReportHistoryBuilder | Path, verdict: Verdict, **context: Any) -> Page:
         """`source` is a history builder, or the folder of a run."""
         history = source if isinstance(source, Path) else source.write(tmp_path / "history.jsonl")
-        report = write_report(history, verdict, tmp_path / "report.html", RERUN, incidents=INCIDENTS)
+        report = write_report(history, verdict, tmp_path / "report.html", RERUN)
         contexts.append(chromium.new_context(**{"viewport": {"width": 1280, "height": 900}, **context}))
         page = contexts[-1].new_page()
         page.on("console", lambda message: errors.append(f"{message.type}: {message.text}"))

@@ -27,7 +27,7 @@ MARKER_GAP = 3.2
 """The minimum distance between two numbers, so that they do not cover each other."""
 MARGIN_MIN_NS = 500_000_000
 
-_CANDIDATE_STYLES = {"working": "leader", "waiting": "follower", "paused": "looking", "down": "down"}
+_CONTENDER_STYLES = {"leading": "leader", "waiting": "follower", "paused": "looking", "down": "down"}
 
 
 class ChartBar(NamedTuple):
@@ -75,7 +75,7 @@ def chart(timeline: Timeline, explanation: Explanation) -> FailureChart | None:
     The chart has at most `LANES_MAX` hosts, preferring those that the explanation names. Returns None if there are no
     events or no hosts.
     """
-    hosts = list(dict.fromkeys([*timeline.candidates, *timeline.lanes]))
+    hosts = list(dict.fromkeys([*timeline.contenders.hosts, *timeline.lanes]))
     if not (explanation.lines and hosts):
         return None
     times = [line.time for line in explanation.lines]
@@ -95,8 +95,8 @@ def chart(timeline: Timeline, explanation: Explanation) -> FailureChart | None:
 def _roles(timeline: Timeline, host: str, period: _Period) -> list[ChartBar]:
     """Returns a bar for each role that the host had in the period."""
     changes: list[tuple[int, tuple[str, str]]]
-    if host in timeline.candidates:
-        changes = [(each.time, (_CANDIDATE_STYLES[each.doing], each.doing)) for each in timeline.candidate_states(host)]
+    if host in timeline.contenders.hosts:
+        changes = [(each.time, (_CONTENDER_STYLES[each.kind], each.label)) for each in timeline.contenders.states(host)]
     else:
         changes = [(each.time, _style_and_label(timeline, each)) for each in timeline.lanes[host]]
     role_at = {period.position(time): role for time, role in changes}

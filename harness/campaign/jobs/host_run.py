@@ -227,7 +227,6 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     from onethrone.harness.report.outputs.page import report_run, system_and_version
     from onethrone.harness.report.server_logs import baseline
     from onethrone.harness.report.violations import span_of
-    from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
     outcome.summary, outcome.words = verdict.summary, verdict.words
     with warn_on_error(f"{run}: cannot compute the run's coverage"):
@@ -249,7 +248,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     # A run with warnings keeps its logs, because somebody may want to investigate or pack it.
     passed = outcome.word == "passed" and not (job.bug or outcome.reported_errors)
     if passed or job.is_boot_check or not (run / "report.html").exists():  # a boot check was moved after its report
-        report_run(run, verdict, INCIDENTS, link_logs=not passed)
+        report_run(run, verdict, link_logs=not passed)
     if passed:
         with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)

@@ -2,10 +2,9 @@
 
     record              `LeaderChange`, and the causes with their wording
     elections, losses   the finder for a run in which servers elect their leader
-    lease_failovers     the finder for a run in which candidates compete for a lease
     table               the rows that the HTML page, Markdown and the terminal print
 
-The finder for imported logs is `plugins.incidents.analysis`.
+A plug-in declares its own finder as `Reporting.changes`.
 
 The finders are separate because their evidence differs: faults and state reports, faults and ACT lines, or only log
 messages. Each returns a subclass of `LeaderChange` that adds the evidence needed to describe the change. Code that

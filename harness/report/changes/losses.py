@@ -203,10 +203,9 @@ class LossFinder:
         return None
 
     def _cause_of_exit(self, leadership: Leadership, time: int) -> Cause:
-        """Returns "stopped" if Kubernetes had asked a leader to stop when it exited at `time`, or else "crashed"."""
-        ops = (op for op in self._timeline.kubelet if op.value.host == leadership.host and op.earliest <= time)
-        events = [op.value.event for op in ops if op.value.event in ("started", "killing", "deleted")]
-        return "stopped" if events and events[-1] != "started" else "crashed"
+        """Returns "stopped" if a supervisor had asked a leader to stop when it exited at `time`, or else "crashed"."""
+        was_asked = any(tracker.was_asked_to_stop(leadership.host, time) for tracker in self._timeline.trackers)
+        return "stopped" if was_asked else "crashed"
 
     def _by_fault(self, loss: LeadershipLoss, impact: Impact, separating: _Separating) -> LeadershipLoss | None:
         """Returns the loss with this fault as its cause, or None if the fault is not enough to cause it.

@@ -1,7 +1,7 @@
 """A table of leader changes, with text that is safe to print.
 
-Elections, lease failovers and imported incidents each fill in a `ChangeTable`. `sections/change_macros.html`,
-`markdown` and `plugins.incidents.report` print it without knowing its source.
+The core fills in a `ChangeTable` for elections, and a plug-in may do so for other leader changes.
+`sections/change_macros.html` prints it without knowing its source.
 """
 
 from __future__ import annotations

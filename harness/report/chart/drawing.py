@@ -22,7 +22,6 @@ from onethrone.harness.report.formatting import US, compact, truncate, visible
 from onethrone.harness.report.members import membership_data
 from onethrone.harness.report.violations import ViolationRow, violation_data
 from onethrone.harness.results.timeline.timeline import Timeline
-from onethrone.plugins.kubernetes.report.chart import pod_data, pod_notes
 
 NOTE_MAX = 300
 """Maximum length of a note on the page."""
@@ -48,11 +47,14 @@ def run_data(
     violations: Sequence[ViolationRow],
     noted: Sequence[ViolationRecord],
     on_timeline: Mapping[str, int],
+    marks: Sequence[tuple[int, str]],
+    strips: Mapping[str, object],
 ) -> Row:
     """Returns the timeline data that all groups share: phases, faults, findings and the opening explanation.
 
     `violations` includes the warnings, and `noted` has the findings without a number. `on_timeline` maps the groups
-    that the page can show to their indexes. Any other group gets the index -1.
+    that the page can show to their indexes. Any other group gets the index -1. `marks` and `strips` come from the
+    plug-ins' layers.
     """
     lane_of = {host: lane for lane, host in enumerate(timeline.lanes)}
 
@@ -63,7 +65,7 @@ def run_data(
     numbered = [finding_data(row.violation, row) for row in violations]
     blamed = set(opening.faults)
     notes = [{"t": note.time // US, "text": truncate(visible(note.text), NOTE_MAX)} for note in timeline.notes]
-    notes = sorted([*notes, *pod_notes(timeline)], key=itemgetter("t"))
+    notes = sorted([*notes, *({"t": time_us, "text": visible(text)} for time_us, text in marks)], key=itemgetter("t"))
     return {
         "end": timeline.now // US,
         "observed": [time // US for time in observed_period(timeline)],
@@ -87,7 +89,7 @@ def run_data(
         **({"notes": notes} if notes else {}),
         **membership_data(timeline, lane_of),
         **health_data(timeline, lane_of),
-        **pod_data(timeline, lane_of),
+        **strips,
         "faults": [
             fault_data(fault, timeline, lane_of) | {"blamed": fault.id in blamed}
             for fault in timeline.faults.values()

@@ -12,12 +12,13 @@ Each of the last two ranks is included either completely or not at all.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from onethrone.checker.history import Op, encode
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.formatting import as_dict, truncate, visible
+from onethrone.harness.results.timeline.timeline import Timeline
 
 CONTEXT_OPS = 12
 """Number of ops that are included before and after each proof."""
@@ -40,10 +41,13 @@ class HistoryLines:
         self._near_proofs = {proof + offset for proof in proofs for offset in range(-CONTEXT_OPS, CONTEXT_OPS + 1)}
         self._free_bytes = [PROOF_BYTES_MAX, IMPORTANT_BYTES_MAX, REQUEST_BYTES_MAX, REST_BYTES_MAX]
         self._lines: tuple[dict[int, str], ...] = ({}, {}, {}, {})
+        self._leader_ops: Collection[str] = ()
 
     def feed(self, op: Op) -> None:
         """Keeps the op's line if the budget of its rank allows. Call this for every op."""
-        rank = _PROOF if op.index in self._near_proofs else _rank(op)
+        if (op.process, op.f) == ("controller", "run"):
+            self._leader_ops = Timeline.of([op]).contenders.leader_ops
+        rank = _PROOF if op.index in self._near_proofs else _rank(op, self._leader_ops)
         if self._free_bytes[rank] <= 0:
             return
         line = self._lines[rank][op.index] = truncate(encode(op).decode().rstrip("\n"), LINE_MAX, TRUNCATION_MARK)
@@ -58,9 +62,9 @@ class HistoryLines:
         return {"i": column(indexes), "x": [visible(lines[i]) for i in indexes], "all": min(self._free_bytes) > 0}
 
 
-def _rank(op: Op) -> int:
+def _rank(op: Op, leader_ops: Collection[str]) -> int:
     """Returns which size budget an op counts against, if it is not near a proof."""
-    is_leader = op.f in ("act", "lead") or (op.f == "state" and bool(as_dict(op.value).get("established")))
+    is_leader = op.f in leader_ops or (op.f == "state" and bool(as_dict(op.value).get("established")))
     if op.process in ("nemesis", "controller") or is_leader:
         return _IMPORTANT
     return _REQUEST if isinstance(op.process, int) or op.f in ("cpu-wait", "cpu-use") else _REST

@@ -1,8 +1,8 @@
 """Encodes each server's state changes as columns, from which the page draws its lane. `static/run.js` reads them.
 
 A state is one number, the sum of its role, its phase and `ESTABLISHED`: 134 is an established leader in broadcast.
-A lease candidate has the same columns. It counts as leader while it works, and its epoch is the number of its
-leadership. Times are in microseconds, and -1 means that the server did not report the field.
+A contender that is not a server has the same columns, and its epoch is the number of its leadership.
+Times are in microseconds, and -1 means that the server did not report the field.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from typing import Any
 
 from onethrone.harness.report.columns import StringTable, column
 from onethrone.harness.report.formatting import US, compact
-from onethrone.harness.results.timeline.timeline import CandidateState, Timeline
+from onethrone.harness.results.timeline.contenders import ContenderState
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
 
 TEXT_BYTES_MAX = 1_000_000
@@ -41,24 +42,22 @@ class Lanes:
 
     def columns(self, timeline: Timeline, hosts: Iterable[str]) -> list[dict[str, Any]]:
         """Returns the columns of each host in this timeline, which may be that of any group."""
-        candidates = timeline.candidates
         return [
-            self._candidate_columns(timeline, host)
-            if host in candidates
+            self._contender_columns(timeline, host)
+            if host in timeline.contenders.hosts
             else self._columns(timeline.lanes.get(host, []))
             for host in hosts
         ]
 
-    def _candidate_columns(self, timeline: Timeline, host: str) -> dict[str, Any]:
-        """Returns the columns of a lease candidate, with the leadership's number as the epoch."""
-        states = timeline.candidate_states(host)
-        number_of = {id(leadership): number for number, leadership in enumerate(timeline.lease_leaderships.all)}
+    def _contender_columns(self, timeline: Timeline, host: str) -> dict[str, Any]:
+        """Returns the columns of a contender that is not a server, with the leadership's number as the epoch."""
+        states = timeline.contenders.states(host)
         columns = self._columns(
             [ServerTransition(host, state.time, state.op, "down", state.reason) for state in states]
         )
         return columns | {
-            "s": column(map(_encode_candidate, states)),
-            "e": _optional(number_of.get(id(state.leadership)) for state in states),
+            "s": column(map(_encode_contender, states)),
+            "e": _optional(state.leadership for state in states),
         }
 
     def _columns(self, transitions: Sequence[ServerTransition]) -> dict[str, Any]:
@@ -87,10 +86,9 @@ def _optional(numbers: Iterable[int | None]) -> list[int] | dict[str, Any]:
     return column(-1 if number is None else number for number in numbers)
 
 
-def _encode_candidate(state: CandidateState) -> int:
-    """Returns the state number for a candidate: working maps to leader, and waiting to LOOKING."""
-    working, paused = ESTABLISHED + _ROLES["LEADING"] + _PHASES[None], _PAUSED + _PHASES[None]
-    return {"working": working, "paused": paused, "waiting": _ROLES["LOOKING"], "down": _ROLES["down"]}[state.doing]
+def _encode_contender(state: ContenderState) -> int:
+    leading, paused = ESTABLISHED + _ROLES["LEADING"] + _PHASES[None], _PAUSED + _PHASES[None]
+    return {"leading": leading, "paused": paused, "waiting": _ROLES["LOOKING"], "down": _ROLES["down"]}[state.kind]
 
 
 def _encode(state: ServerTransition) -> int:

@@ -1,11 +1,11 @@
 """Turns a history into the events that "What happened" lists. `harness.report.explanation` puts them together.
 
     interface     `RunEvent`, and the `EventSource` through which a feature contributes events
-    sources       the list of all sources
+    sources       the core's sources, and those of a run's plug-ins
     evidence      the parts of a history that the sources read
     window        the period that an explanation covers
     grouping      fits any number of events into a few lines, without omitting one
     log_differences   what the logs say only during a finding, and what they fail to say
 
-Each other module is one source: faults, roles, primaries, clients, members, leases, applications, services and pods.
+Each other module is one source: faults, roles, primaries, clients, members and services.
 """

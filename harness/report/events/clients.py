@@ -120,4 +120,5 @@ SOURCE = EventSource(
         "append": lambda op, timeline: describe_request(op, f"an append to list {op.value[0]}", "acknowledges"),
         "read-list": lambda op, timeline: describe_request(op, f"a read of list {op.value[0]}"),
     },
+    rank=50,
 )

@@ -121,4 +121,4 @@ def _targets(fault: InjectedFault) -> list[str]:
     return fault.targets or [str(host) for hosts in in_effects for host in hosts]
 
 
-SOURCE = EventSource(events)
+SOURCE = EventSource(events, rank=10)

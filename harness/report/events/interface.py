@@ -8,7 +8,7 @@ A source restates ops as events. It never decides which events matter to a findi
 
     SOURCE = EventSource(events)
 
-Every source is asked about every run. In a run without its feature, it finds no ops and yields nothing.
+A plug-in declares its source as `Reporting.events`.
 """
 
 from __future__ import annotations
@@ -54,11 +54,16 @@ class EventSource:
         events: Yields the feature's events in the whole run, in any order. The timeline is that of one group.
         about: Yields the events that only make sense for one finding. Each of them gets a line of its own.
         clauses: By the `f` of an op, a function that describes such an op if a finding cites it as proof.
+        names: Returns the names, other than those of hosts, that keep their case at the start of a sentence.
+        rank: Orders events with the same time. The core has faults 10, members 20, roles 30, primaries 40, clients 50
+            and services 80.
     """
 
     events: Callable[[RunEvidence, Timeline], Iterable[RunEvent]] = lambda evidence, timeline: ()
     about: Callable[[RunEvidence, ViolationRecord], Iterable[RunEvent]] = lambda evidence, finding: ()
     clauses: Mapping[str, Callable[[Op, Timeline], str]] = field(default_factory=dict)
+    names: Callable[[Timeline], Iterable[str]] = lambda timeline: ()
+    rank: int = 100
 
 
 def event_of(op: Op, predicate: str, noun: str, is_major: bool = False) -> RunEvent:

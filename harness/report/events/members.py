@@ -49,4 +49,5 @@ SOURCE = EventSource(
         "reconfigure": _change_clause,
         "members": lambda op, timeline: f"{op.process} reports the voters {compact(as_dict(op.value).get('voters'))}",
     },
+    rank=20,
 )

@@ -17,4 +17,4 @@ def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
         yield event_of(op, text, "refused promotion", is_major=True)
 
 
-SOURCE = EventSource(events)
+SOURCE = EventSource(events, rank=40)

@@ -201,4 +201,5 @@ SOURCE = EventSource(
         "stopped": lambda op, timeline: f"{op.process} {_describe_stop(op)}",
         "child-exited": lambda op, timeline: f"a child process of {op.process}'s server {_describe_stop(op)}",
     },
+    rank=30,
 )

@@ -47,4 +47,4 @@ def _connected_clause(op: Op, timeline: Timeline) -> str:
     return f"{value.get('host')} connects to the service on {value.get('to')}"
 
 
-SOURCE = EventSource(events, clauses={"health": _health_clause, "connected": _connected_clause})
+SOURCE = EventSource(events, clauses={"health": _health_clause, "connected": _connected_clause}, rank=80)

@@ -42,8 +42,8 @@ class BundleError(ValueError):
     """The modules cannot be bundled. The message names the module and the line."""
 
 
-def bundle(sources: Mapping[str, str], entry: str) -> str:
-    """Returns one script that contains `entry` and every module that it imports, each after its dependencies.
+def bundle(sources: Mapping[str, str], *entries: str) -> str:
+    """Returns one script that contains the `entries` and all that they import, each after its dependencies.
 
     `sources` maps a module's name, such as `formatting.js`, to its text. Modules that nothing imports are left out.
 
@@ -51,7 +51,8 @@ def bundle(sources: Mapping[str, str], entry: str) -> str:
     name is exported or imported twice, or an import or export has a form that is not understood.
     """
     modules: dict[str, _Module] = {}
-    _add_module(sources, entry, (), modules)
+    for entry in entries:
+        _add_module(sources, entry, (), modules)
     parts = ["'use strict';\n(() => {\n", *(module.wrapped() for module in modules.values()), "})();\n"]
     return "".join(parts)
 

@@ -14,7 +14,6 @@ from typing import NamedTuple
 from onethrone.checker.model.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.report.incident_hooks import IncidentHooks
 from onethrone.harness.report.outputs.junit import run_junit, verdict_junit
 from onethrone.harness.report.outputs.markdown import run_summary, verdict_summary
 
@@ -33,14 +32,14 @@ class CiFiles(NamedTuple):
         """Writes a "did not finish" JUnit result. This also detects unwritable paths before the run starts."""
         self.write(verdict_junit(self.name, "unknown", UNFINISHED, UNFINISHED), "")
 
-    def write_run(self, path: Path, verdict: Verdict, incidents: IncidentHooks, failure: str = "") -> None:
+    def write_run(self, path: Path, verdict: Verdict, failure: str = "") -> None:
         """Writes the result of one run, given its folder or history file.
 
         `failure` is the error that kept Onethrone from finishing, if there was one.
         """
         self.write(
-            run_junit(path, verdict, failure, incidents=incidents) if self.junit else b"",
-            run_summary(path, verdict, failure, incidents=incidents) if self.summary else "",
+            run_junit(path, verdict, failure) if self.junit else b"",
+            run_summary(path, verdict, failure) if self.summary else "",
         )
 
     def write_verdict(self, valid: Valid, text: str, warnings: Sequence[str] = ()) -> None:

@@ -23,7 +23,6 @@ from onethrone.checker.model.results import Result, Valid, ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import describe_causes, worst_first
 from onethrone.harness.report.conclusion import with_subject
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.next_steps import make_briefing
 from onethrone.harness.report.outputs.markdown import status_of
 from onethrone.harness.report.wording import (
@@ -39,7 +38,7 @@ VIOLATIONS_SHOWN = 10
 _NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
-def run_junit(path: Path, verdict: Verdict, failure: str = "", *, incidents: IncidentHooks = NO_INCIDENTS) -> bytes:
+def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
     """Returns the JUnit XML for a run's folder or history file, with test cases for the verdict and guarantees.
 
     `failure` is the error that kept Onethrone from finishing, if there was one.
@@ -52,7 +51,7 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "", *, incidents: Inc
         failure,
         verdict.summary,
         *verdict.reasons,
-        _explanation(path, verdict, incidents),
+        _explanation(path, verdict),
         *_pointers(path, verdict),
     ]
     _add_verdict(case, verdict.valid, failure, "\n".join(filter(None, lines)))
@@ -96,7 +95,7 @@ def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> Non
         ET.SubElement(case, "system-out").text = xml_safe(text)
 
 
-def _explanation(path: Path, verdict: Verdict, incidents: IncidentHooks) -> str:
+def _explanation(path: Path, verdict: Verdict) -> str:
     """Returns what happened in a run that has findings or a `Narrative`, or "" for any other run.
 
     If building the text fails, this prints a warning and returns "".

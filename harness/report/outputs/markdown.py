@@ -10,9 +10,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -23,15 +22,16 @@ from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import Explanation
+from onethrone.harness.report.extension import page_extensions
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.outputs.page import start_time, system_and_version
+from onethrone.harness.report.section import ReportSection, TableBlock, TimeLink
 from onethrone.harness.report.server_logs.logs import LogLine
+from onethrone.harness.report.view import RunView
 from onethrone.harness.report.violations import ImpactCard, NotedGroup
 from onethrone.harness.results import packed_run, version
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import rerun_command
-from onethrone.plugins.applications.report.section import ApplicationView, OutageRow
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""
@@ -43,25 +43,24 @@ SUMMARY_MAX = 20_000
 """Maximum length of one text in a summary. GitHub drops the summary of a step if it exceeds 1 MiB."""
 
 
-def run_markdown(path: Path, verdict: Verdict, *, incidents: IncidentHooks = NO_INCIDENTS) -> str:
+def run_markdown(path: Path, verdict: Verdict) -> str:
     """Returns the full bug report for a run's folder or history file. Raises HistoryError."""
-    if imported := incidents.imported_run(path, verdict):
-        return imported.markdown()
-    view, system = build(path, verdict, incidents=incidents), system_and_version(path)
-    explanation: Explanation = view["opening"]
+    if replacement := _replacement(path, verdict):
+        return replacement
+    view, system = build(path, verdict), system_and_version(path)
+    explanation: Explanation = view.opening
     parts = [
         *_headline(system, verdict, view),
         *_explanation(explanation),
-        *_applications(view["applications"]),
-        *_comparison(view),
-        *_lease_setup(view),
+        *_sections(view.sections),
+        *filter(None, [text(view.labels.method)]),
         *_finding(view),
         *_commands(path, verdict),
-        *_log_lines(view["explanation_log"], verdict.election.contender),
-        *_findings("Violations", view["violated"]),
-        *_findings("Warnings", view["warned"]),
+        *_log_lines(view.explanation_log, verdict.election.contender),
+        *_findings("Violations", view.violated),
+        *_findings("Warnings", view.warned),
         *_members(view),
-        *_noted(view["noted"]),
+        *_noted(view.noted),
         *_fault_impact(verdict),
         "### Setup",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
@@ -70,39 +69,42 @@ def run_markdown(path: Path, verdict: Verdict, *, incidents: IncidentHooks = NO_
     return "\n\n".join(parts) + "\n"
 
 
-def run_summary(path: Path, verdict: Verdict, failure: str = "", *, incidents: IncidentHooks = NO_INCIDENTS) -> str:
+def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
     """Returns a short Markdown summary of a run, for the page of a CI job.
 
     `failure` is the error that kept Onethrone from finishing, if there was one.
     """
-    if imported := incidents.imported_run(path, verdict):
-        return imported.markdown()
-    view, system = build(path, verdict, incidents=incidents), system_and_version(path)
+    if replacement := _replacement(path, verdict):
+        return replacement
+    view, system = build(path, verdict), system_and_version(path)
     if verdict.valid is False:
         word = "failed"
     elif verdict.valid is True and not failure:
-        word = view["verdict"]["word"]
+        word = view.verdict["word"]
     else:
         word = "inconclusive"
-    explanation = list(_explanation(view["opening"])) if verdict.findings else []
-    seed = f", seed {view['run']['seed']}" if view["run"]["seed"] else ""
+    explanation = list(_explanation(view.opening)) if verdict.findings else []
+    seed = f", seed {view.run['seed']}" if view.run["seed"] else ""
     rows = (f"| {text(result.name)} | {_status(result)} |" for result in verdict.results)
     parts = [
-        f"## {text(system or view['run']['name'])}{text(seed)}: {word}",
+        f"## {text(system or view.run['name'])}{text(seed)}: {word}",
         text(truncate(failure, SUMMARY_MAX)),
         text(truncate(verdict.summary, SUMMARY_MAX)),
         _worst_gap(verdict),
         _policy_hint(verdict),
         "\n".join(["| guarantee | result |", "|---|---|", *rows]),
         *explanation,
-        *_applications(view["applications"]),
-        *_comparison(view),
+        *_sections(view.sections),
         *_finding(view),
         "### What could not be verified" if verdict.reasons else "",
         "\n".join(f"- {text(truncate(reason, LINE_MAX))}" for reason in verdict.reasons[:PROOFS_MAX]),
         fenced([f"$ {rerun_command(resolve(path), options=verdict.policy_options)}"], "console"),
     ]
     return "\n\n".join(filter(None, parts)) + "\n"
+
+
+def _replacement(path: Path, verdict: Verdict) -> str | None:
+    return next(filter(None, (extension.markdown() for extension in page_extensions(path, verdict))), None)
 
 
 def _worst_gap(verdict: Verdict) -> str:
@@ -134,14 +136,14 @@ def _status(result: Result) -> str:
     return f"**violated {plural(result.violation_count, 'time')}**" if result.status == "failed" else status_of(result)
 
 
-def _headline(system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[str]:
+def _headline(system: str, verdict: Verdict, view: RunView) -> Iterator[str]:
     """Yields the report's title and its opening paragraphs, some of which may be empty."""
     impact = [impact.text for impact in verdict.impact]
     subject = f"{system}: " if system else ""
     if impact:
         yield f"## {text(subject + impact[0])}"
-        yield text(" ".join([*impact[1:], view["unharmed"]]))
-    elif reason_groups := view["reason_groups"]:
+        yield text(" ".join([*impact[1:], view.unharmed]))
+    elif reason_groups := view.reason_groups:
         yield f"## {text(f'{subject}INCONCLUSIVE: {reason_groups[0].title}')}"
         yield "\n".join(f"- {text(message)}" for group in reason_groups for message in group.messages)
     elif warnings := verdict.warning_impact:
@@ -167,65 +169,18 @@ def _explanation(explanation: Explanation) -> Iterator[str]:
         yield "\n".join(f"- {text(str(difference))}" for difference in explanation.logs)
 
 
-def _applications(applications: Sequence[ApplicationView]) -> Iterator[str]:
-    """Yields a section for each of the user's applications, with its downtime, its requests and its outages."""
-    for application in applications:
-        yield f"### Downtime of {text(application.name)}"
-        yield "\n".join(f"- {text(clause)}" for clause in [*application.downtime, application.requests])
-        if application.rows:
-            own = f"{text(application.name)} needed another"
-            heading = f"| at | fault | downtime | cluster's share | {own} | most common error |"
-            rows = (f"| {' | '.join(map(text, _outage_cells(row)))} |" for row in application.rows)
-            yield "\n".join([heading, "|---|---|---|---|---|---|", *rows])
-        if application.unlisted:
-            yield f"Not listed: {plural(application.unlisted, 'shorter outage')}."
+def _sections(sections: Iterable[ReportSection]) -> Iterator[str]:
+    """Yields the paragraphs of the plug-ins' sections."""
+    for section in sections:
+        yield from section.markdown
+        if section.blocks:
+            yield f"### {text(section.title)}"
+            yield from (text(block) if isinstance(block, str) else markdown_table(block) for block in section.blocks)
 
 
-def _outage_cells(row: OutageRow) -> list[str]:
-    """Returns the cells of an application's outage, unescaped."""
-    faults = "; ".join(description for _, description in row.faults) or "none"
-    own = duration(row.own_ns or None) if row.outage.is_over else "never recovered"
-    return [
-        timestamp(row.outage.since),
-        faults if row.outage.is_failover else f"{faults} (no failover)",
-        row.length,
-        duration(row.cluster_ns) if row.cluster_ns else "kept serving",
-        f"{own} ({row.remark})" if row.remark else own,
-        row.error or "none; requests hung",
-    ]
-
-
-def _comparison(view: Mapping[str, Any]) -> Iterator[str]:
-    """Yields the section that compares the run with the incident that it repeats, if there is one."""
-    if comparison := view["comparison"]:
-        yield from ("### Comparison with the incident", text(comparison.sentence))
-        rows = (f"| {' | '.join(map(text, row))} |" for row in comparison.rows)
-        yield "\n".join(
-            [
-                "| leader in the incident | preceding outage | leader in this run | preceding outage |",
-                "|---|---|---|---|",
-                *rows,
-            ]
-        )
-
-
-def _lease_setup(view: Mapping[str, Any]) -> Iterator[str]:
-    """Yields a paragraph on a lease test's setup and what counts as working as leader. Nothing without a lease."""
-    if lease := view.get("lease"):
-        seen = (
-            "a probe on its host succeeds"
-            if lease.terms.probed
-            else "it prints a line from the loop that does the leader's work"
-        )
-        yield text(
-            f"Test setup: {lease.setup}. A candidate counts as working as leader when {seen}. "
-            "The check does not rely on the candidates' clocks."
-        )
-
-
-def _members(view: Mapping[str, Any]) -> Iterator[str]:
+def _members(view: RunView) -> Iterator[str]:
     """Yields the section with the table of membership changes, if there were any."""
-    if table := view.get("members"):
+    if table := view.members:
         yield from ("### Membership changes", text(table.lead))
         cells = ((timestamp(row.since), row.change, row.outcome, row.voters) for row in table.rows)
         rows = (f"| {' | '.join(map(text, row))} |" for row in cells)
@@ -253,9 +208,9 @@ def _fault_impact(verdict: Verdict) -> Iterator[str]:
         )
 
 
-def _finding(view: Mapping[str, Any]) -> Iterator[str]:
+def _finding(view: RunView) -> Iterator[str]:
     """Yields a paragraph about the known bug that the run resembles, if there is one."""
-    if finding := view["finding"]:
+    if finding := view.finding:
         upstream = f" Upstream: {finding.url}" if finding.url else ""
         yield f"{text(finding.sentence)} See `{finding.page}` in the Onethrone repository.{upstream}"
 
@@ -276,7 +231,7 @@ def _commands(path: Path, verdict: Verdict) -> Iterator[str]:
 
 
 def _log_lines(lines: Sequence[LogLine], contender: str) -> Iterator[str]:
-    """Yields the section that quotes these log lines, if any. `contender` is "server" or "candidate"."""
+    """Yields the section that quotes these log lines, if any."""
     if lines:
         yield f"### From the {contender}s' logs"
         yield fenced(
@@ -304,20 +259,17 @@ def _describe_card(card: ImpactCard) -> str:
     return f"**{text(card.impact)}** {why} At {timestamp(worst.time)}: {text(card.rows[0].message)}.{advice}"
 
 
-def _set_up(path: Path, system: str, verdict: Verdict, view: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _set_up(path: Path, system: str, verdict: Verdict, view: RunView) -> Iterator[tuple[str, str]]:
     """Yields (label, value) for each row of the "Setup" table. The value is empty if the row does not apply."""
-    run, faults = view["run"], view["faults"]
+    run, faults = view.run, view.faults
     yield "System", system + (f", with the planted bug {run['bug']}" if run["bug"] else "")
     yield "Settings", ", ".join(" ".join(setting) for setting in run["settings"] if setting[0] != "version")
     where = ["simulated"] if run["simulated"] else []
     seed = [f"seed {run['seed']}"] if run["seed"] else []
-    spares = sum(host["role"] == "spare" for host in view["hosts"])
-    hosts = plural(len(view["hosts"]) - spares, "server") + (f" and {plural(spares, 'spare')}" if spares else "")
-    if lease := view.get("lease"):
-        hosts = lease.setup
+    if view.labels.lists_programs:
         yield "Programs", "; ".join(f"{name}: {origin}" for name, origin in run["programs"])
-    yield "Hosts", ", ".join(f"{host} ({role})" for host, role in view["roles"].items())
-    yield "Run", ", ".join([hosts, *where, duration(run["end"]), *seed])
+    yield "Hosts", ", ".join(f"{host} ({role})" for host, role in view.roles.items())
+    yield "Run", ", ".join([view.labels.setup, *where, duration(run["end"]), *seed])
     fault_types = verdict.counts.get("faults_verified", {})
     yield "Faults", f"{faults['verified']} verified: {', '.join(fault_types)}" if fault_types else ""
     yield "Server errors", "; ".join(error.description for error in verdict.reported_errors[:PROOFS_MAX])
@@ -348,6 +300,16 @@ def fenced(lines: Iterable[str], language: str) -> str:
     block = "\n".join(map(visible, lines))
     fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`+", block)), 3)
     return f"{fence}{language}\n{block}\n{fence}"
+
+
+def markdown_table(table: TableBlock) -> str:
+    """Returns a Markdown table, with its headings and cells escaped."""
+
+    def line(cells: Iterable[str | TimeLink]) -> str:
+        texts = (timestamp(cell.since) if isinstance(cell, TimeLink) else text(str(cell)) for cell in cells)
+        return f"| {' | '.join(texts)} |"
+
+    return "\n".join([line(table.headings), "|" + "---|" * len(table.headings), *map(line, table.rows)])
 
 
 def _table(rows: Iterable[tuple[str, str]]) -> str:

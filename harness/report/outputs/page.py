@@ -3,28 +3,29 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable
 from datetime import datetime
 from functools import cache
 from importlib import resources
 from itertools import islice
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
 from jinja2 import pass_context
 from jinja2.runtime import Context
 
 from onethrone.checker.history import read
-from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.verdict import Verdict
+from onethrone.extension import PluginError
 from onethrone.harness.report.build import build
 from onethrone.harness.report.columns import pack
 from onethrone.harness.report.formatting import duration, format_value, thousands, timestamp, visible
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS, IncidentHooks
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.bundle import bundle
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
+from onethrone.harness.report.page_labels import PageLabels
+from onethrone.harness.report.section import PageFile
+from onethrone.harness.report.view import RunView
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import STAMP, resolve
@@ -58,7 +59,6 @@ def write_report(
     group: str | None = None,
     *,
     link_logs: bool = True,
-    incidents: IncidentHooks = NO_INCIDENTS,
 ) -> Path:
     """Writes the report of one run atomically, and returns its path.
 
@@ -70,21 +70,21 @@ def write_report(
         title: For the browser's tab and the top of the page. Default: the run's name.
         group: The group for the timeline, in a run with many. Default: the group of the first violation.
         link_logs: False if the log files are about to be removed. The page has their lines either way.
-        incidents: Supplies the parts for a run that was imported from logs, or that repeats an incident.
 
     Raises:
         HistoryError: The history cannot be read.
         OSError: The report cannot be written.
     """
     with working("writing the report", usually_s=verdict.run.get("ops", 0) / OPS_PER_S):
-        view = build(Path(history_path), verdict, group, incidents)
-        view["run"]["system"] = system_and_version(Path(history_path))
+        view = build(Path(history_path), verdict, group)
+        view.run["system"] = system_and_version(Path(history_path))
         out = Path(out_path)
         # The report of a simulated run must depend only on its seed, so it has no start time.
-        started = "" if view["run"]["simulated"] else start_time(Path(history_path))
-        view["folder_url"] = _folder_url(Path(history_path), out) if link_logs else None
-        view["campaign_url"] = "" if view["run"]["simulated"] else _campaign_url(Path(history_path), out)
-        files.write_atomically(out, render(view, rerun_command, title, started).encode(errors="replace"))
+        started = "" if view.run["simulated"] else start_time(Path(history_path))
+        folder_url = _folder_url(Path(history_path), out) if link_logs else None
+        campaign_url = "" if view.run["simulated"] else _campaign_url(Path(history_path), out)
+        page = render(view, rerun_command, title, started, folder_url=folder_url, campaign_url=campaign_url)
+        files.write_atomically(out, page.encode(errors="replace"))
     return out
 
 
@@ -105,13 +105,11 @@ def _campaign_url(history: Path, report: Path) -> str:
     return f"{_folder_url(campaign, report)}report.html"
 
 
-def report_run(
-    folder: Path, verdict: Verdict, incidents: IncidentHooks, command: str = "", *, link_logs: bool = True
-) -> None:
+def report_run(folder: Path, verdict: Verdict, command: str = "", *, link_logs: bool = True) -> None:
     """Writes the report into a run's folder, or warns that it cannot. `command` replaces the usual rerun command."""
     with warn_on_error(f"{folder}: cannot write the report"):
         again = command or usual_command(resolve(folder))
-        write_report(folder, verdict, folder / "report.html", again, link_logs=link_logs, incidents=incidents)
+        write_report(folder, verdict, folder / "report.html", again, link_logs=link_logs)
 
 
 def start_time(history: Path) -> str:
@@ -132,22 +130,31 @@ def system_and_version(history: Path) -> str:
     return f"{format_value(timeline.run.system) if timeline.run else ''} {timeline.version}".strip()
 
 
-def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None, started: str = "") -> str:
+def render(
+    view: RunView,
+    rerun_command: str,
+    title: str | None = None,
+    started: str = "",
+    *,
+    folder_url: str | None = "",
+    campaign_url: str = "",
+) -> str:
     """Returns the HTML page for a view from `build.build`. `rerun_command` replaces the default repeat command."""
     context = {
-        "parts": pack(view["data"]),
-        "title": title or view["run"]["name"],
+        "parts": pack(view.data),
+        "title": title or view.run["name"],
         "next_steps": [
-            step._replace(command=rerun_command) if rerun_command and step.command == view["rerun"] else step
-            for step in view["next_steps"]
+            step._replace(command=rerun_command) if rerun_command and step.command == view.rerun else step
+            for step in view.next_steps
         ],
-        "where_to_run": visible(where_to_run(Path(view["folder"]))),
-        "favicon": _favicon(view["verdict"]["status"]),
+        "where_to_run": visible(where_to_run(Path(view.folder))),
+        "favicon": _favicon(view.verdict["status"]),
         "started": started,
         "program": version.full(),
+        "folder_url": folder_url,
+        "campaign_url": campaign_url,
     }
-    defaults = {"folder_url": "", "campaign_url": "", "election": AMONG_SERVERS, "lease": None, "incident": None}
-    return _PAGE.render({**defaults, **view, **context}, _script())
+    return _PAGE.render(vars(view) | context, _script(view.scripts), view.styles)
 
 
 def _favicon(outcome: str) -> str:
@@ -161,21 +168,25 @@ def _favicon(outcome: str) -> str:
 
 @pass_context
 def _timestamp(context: Context, ns: int | None) -> str:
-    """Formats a time for the templates: as time in the run, or as wall-clock time for imported logs."""
-    incident = context.get("incident")
-    return incident.clock.time(ns) if incident and ns is not None else timestamp(ns)
+    labels: PageLabels = context["labels"]
+    return timestamp(ns) if ns is None else labels.format_time(ns)
 
 
 @cache
-def _script() -> str:
+def _script(layers: tuple[PageFile, ...]) -> str:
     """Returns the page's JavaScript, bundled into one script."""
-    return bundle(scripts(), ENTRY)
+    return bundle(scripts(layers), ENTRY, *(Path(layer.path).name for layer in layers))
 
 
-def scripts() -> dict[str, str]:
-    """Returns the source of each of the report's JavaScript modules, by file name."""
+def scripts(layers: Iterable[PageFile] = ()) -> dict[str, str]:
+    """Returns the source of the report's JavaScript modules and of the plug-ins', by file name. Raises PluginError."""
     folder = resources.files("onethrone.harness.report").joinpath("static")
-    return {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".js")}
+    sources = {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".js")}
+    for layer in layers:
+        if (name := Path(layer.path).name) in sources:
+            raise PluginError(f"{layer.module} has a script named {name}, and so does the report. Rename it.")
+        sources[name] = layer.read()
+    return sources
 
 
 _PAGE = StandalonePage(

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
 from importlib import resources
 from typing import Any
 
-from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined, Template
+from jinja2 import ChoiceLoader, Environment, FunctionLoader, PackageLoader, StrictUndefined, Template
 from markupsafe import Markup
 
 from onethrone.checker.text.plural import plural
 from onethrone.harness.report.outputs.template_cache import TemplateCache
+from onethrone.harness.report.section import PageFile
 from onethrone.harness.results import version
 
 
@@ -31,21 +32,23 @@ class StandalonePage:
         self._styles = styles
         self._filters = filters
 
-    def render(self, view: Mapping[str, Any], script: str = "") -> str:
-        """Returns the page's HTML for these template variables, with the styles and `script` inlined."""
+    def render(self, view: Mapping[str, Any], script: str = "", styles: Iterable[PageFile] = ()) -> str:
+        """Returns the page's HTML for these template variables, with `script` and further `styles` inlined."""
+        style = "\n".join([self._style, *(file.read() for file in styles)])
         return self._template.render(
             view,
-            style=Markup(self._style),
-            style_hash=_hash(self._style),
+            style=Markup(style),
+            style_hash=_hash(style),
             script=Markup(script),
             script_hash=_hash(script) if script else "",
         )
 
     @cached_property
     def _template(self) -> Template:
-        """The compiled template. It can include templates from its own package and from the report's."""
+        """The compiled template. It can include templates from its own package, the report's, and any `PageFile`."""
+        packages = [PackageLoader(self._package, ""), PackageLoader("onethrone.harness.report", "")]
         environment = Environment(
-            loader=ChoiceLoader([PackageLoader(self._package, ""), PackageLoader("onethrone.harness.report", "")]),
+            loader=ChoiceLoader([FunctionLoader(_page_file), *packages]),
             autoescape=True,
             undefined=StrictUndefined,
             trim_blocks=True,
@@ -61,6 +64,12 @@ class StandalonePage:
         own = [resources.files(self._package).joinpath(name) for name in self._styles]
         files = [resources.files("onethrone.harness.report").joinpath("static", "report.css"), *own]
         return "\n".join(file.read_text(encoding="utf-8") for file in files)
+
+
+def _page_file(name: str) -> str | None:
+    """Returns the text of the `PageFile` with this name, or None if the name is a plain path."""
+    module, _, path = name.partition(":")
+    return PageFile(module, path).read() if path else None
 
 
 def _hash(text: str) -> str:

@@ -13,7 +13,7 @@ Lines with the same template (`templates`) are one *message*. The rules need no 
     that worked have it. The earliest come first, since they show where this failover got stuck.
 3.  Nothing is claimed about a host whose log is incomplete. A message is missing only if all hosts that could have
     logged it have complete logs, and one of them ran for long enough to log it.
-4.  Imported logs are not compared, because nobody knows how they were filtered.
+4.  Logs that do not come from a test are not compared, because nobody knows how they were filtered.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class LogComparer:
                 missing messages are only sought here.
         """
         run = self._timeline.run
-        if run is None or run.imported is not None:
+        if run is None or not run.faults_known:
             return LogComparison()
         unusual = list(islice(self._unusual(span, Intervals([span, *similar])), UNUSUAL_MAX))
         harm = harm or span

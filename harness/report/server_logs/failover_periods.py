@@ -16,9 +16,8 @@ from typing import NamedTuple
 
 from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.harness.report.server_logs.log_times import Span
-from onethrone.harness.results.timeline.leaders import Leadership
+from onethrone.harness.results.timeline.contenders import LeaderPeriod
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
-from onethrone.plugins.leases.timeline import LeaseLeadership
 
 SLACK_NS = 1_000_000_000
 """How far apart an event and the log line or report about it may be."""
@@ -70,10 +69,10 @@ def longest_uptime_ns(timeline: Timeline, host: str, period: FailoverPeriod) -> 
     return max((until - since for since, until in Intervals(stops).gaps(period.since, period.until)), default=0)
 
 
-def _leaderships(timeline: Timeline) -> Sequence[Leadership | LeaseLeadership]:
+def _leaderships(timeline: Timeline) -> Sequence[LeaderPeriod]:
     """Returns the leaderships in time order. There are none with many groups, whose failovers mix in one log."""
-    kept: list[Leadership | LeaseLeadership] = []
-    for leadership in timeline.lease_leaderships.all or timeline.leaderships_of(None):
+    kept: list[LeaderPeriod] = []
+    for leadership in timeline.contenders.periods() or timeline.leaderships_of(None):
         # A former leader may come back, and believe for a while that it still leads. It replaces nobody.
         is_outlasted = kept and (kept[-1].until or FOREVER) >= (leadership.until or FOREVER)
         if not is_outlasted or _period(timeline, kept[-1], leadership.since).fault_type is not None:
@@ -81,7 +80,7 @@ def _leaderships(timeline: Timeline) -> Sequence[Leadership | LeaseLeadership]:
     return kept
 
 
-def _period(timeline: Timeline, old: Leadership | LeaseLeadership, until: int) -> FailoverPeriod:
+def _period(timeline: Timeline, old: LeaderPeriod, until: int) -> FailoverPeriod:
     """Returns the period from the beginning of a leader's trouble to `until`."""
     end = until if old.until is None else min(old.until, until)
     faults = (

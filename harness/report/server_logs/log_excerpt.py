@@ -141,7 +141,7 @@ def _moments(
     yield from at((time for violation in violations for time in (violation.time, violation.since)), PROOF_REACH)
     yield from at((time for leader in timeline.leaderships for time in (leader.since, leader.until)), LEADER_REACH)
     yield from at(
-        (time for leadership in timeline.lease_leaderships.all for time in (leadership.since, leadership.until)),
+        (time for leadership in timeline.contenders.periods() for time in (leadership.since, leadership.until)),
         LEADER_REACH,
     )
     yield from at((time for fault in timeline.faults.values() for time in (fault.since, fault.until)), OTHER_REACH)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
@@ -41,8 +41,8 @@ class ServerLogFile:
         self.host = host
         self.name = path.rpartition("/")[2]
         self.path = path
-        self.is_candidate = False
-        """True if the host is a lease candidate, whose log also contains Onethrone's own records."""
+        self.readable_line: Callable[[str], str] | None = None
+        """Rewrites each line for people, if the log contains records that are meant for Onethrone."""
         self._location = folder / self.path
         self.offsets = array("q", [0])
         """The byte offset of each line, followed by the end of the last line."""

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice
 from typing import NamedTuple
@@ -48,7 +48,6 @@ CANDIDATES_MAX = 100
 
 _QUOTE = re.compile(r"[^\"'\\<>&:]{6,60}")
 """Matches a part of a message that has no characters which a log format might escape."""
-_OP_WORDS = {"started": "start", "act": "act", "lead": "lead", "want": "want"}
 _ROLE_WORDS = {"LEADING": "lead", "FOLLOWING": "follow", "LOOKING": "looking", "OBSERVING": "observ"}
 
 
@@ -75,15 +74,18 @@ class ServerOp(NamedTuple):
         return (QUOTED if self.quote and self.quote in line else 0) + sum(word in line for word in self.keywords)
 
 
-def server_op(op: Op) -> ServerOp | None:
-    """Extracts what is needed to find the op's log line. Returns None if the op does not come from a log."""
+def server_op(op: Op, also_logged: Collection[str] = ()) -> ServerOp | None:
+    """Extracts what is needed to find the op's log line. Returns None if the op does not come from a log.
+
+    `also_logged` has the `f` of further ops that do, and whose lines contain that word.
+    """
     value = as_dict(op.value)
     is_from_disk = "count" in value and op.f != "symptom"  # errors found on the disk are counted
-    if op.f not in ("state", "started", "complaint", "symptom", "act", "lead", "want") or is_from_disk:
+    if op.f not in ("state", "started", "complaint", "symptom", *also_logged) or is_from_disk:
         return None
     quote = _QUOTE.search(str(value.get("line" if op.f in ("complaint", "symptom") else "reason") or "")[:500])
-    role = _OP_WORDS.get(op.f) or _ROLE_WORDS.get(str(value.get("role")))
-    words = (role, value.get("phase"), value.get("epoch") and f" {value['epoch']}")
+    role = "start" if op.f == "started" else _ROLE_WORDS.get(str(value.get("role")))
+    words = (op.f if op.f in also_logged else role, value.get("phase"), value.get("epoch") and f" {value['epoch']}")
     text, keywords = _lower(quote[0].strip() if quote else ""), tuple(_lower(word) for word in words if word)
     return ServerOp(op.index, op.time, op.host_time, op.time_error or 0, text, keywords, op.f == "complaint")
 

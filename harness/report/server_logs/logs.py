@@ -16,7 +16,7 @@ import os
 import re
 from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
 from pathlib import Path
@@ -34,8 +34,7 @@ from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems.logs import log_layout
 from onethrone.harness.systems.logs.log_formats import Level
 from onethrone.harness.systems.logs.log_layout import LEVELS
-from onethrone.plugins.leases.report.candidate_log import readable_line
-from onethrone.plugins.system_files.commands_on_host import LOG_MAX
+from onethrone.harness.systems.supervisors import LOG_MAX
 
 TEXT_LENGTH_MAX = 1_000
 """Maximum number of characters of a line that are shown."""
@@ -79,7 +78,7 @@ class LogLine(NamedTuple):
     message: str
     """The text without its timestamp and level."""
     is_record: bool = False
-    """True if the line is Onethrone's own record of what a candidate did."""
+    """True if the line is Onethrone's own record of what a contender did."""
 
     @property
     def place(self) -> str:
@@ -104,14 +103,16 @@ class ServerLogs:
         self.notes: list[str] = []
         self._ops: defaultdict[str, list[ServerOp]] = defaultdict(list)
         self._is_simulated = False
+        self._also_logged: Collection[str] = ()
 
     def feed(self, op: Op) -> None:
         """Remembers the op if it may have come from a log line, so that `read` can find that line."""
         self.own_lines.feed(op)
         if (op.process, op.f) == ("controller", "run"):
             self._is_simulated = as_dict(op.value).get("simulated") is True
-        elif isinstance(op.process, str) and not self._is_simulated and (candidate := server_op(op)) is not None:
-            self._ops[op.process].append(candidate)
+            self._also_logged = Timeline.of([op]).contenders.logged_ops
+        elif isinstance(op.process, str) and not self._is_simulated and (logged := server_op(op, self._also_logged)):
+            self._ops[op.process].append(logged)
 
     def line_of(self, op_index: int) -> LogLine | None:
         """Returns the log line that an op came from, or None if it is unknown."""
@@ -172,11 +173,12 @@ class ServerLogs:
             for name in self._names(folder, subfolder, host, batches)
         ]
         evidence: dict[ServerLogFile, Evidence] = {}
-        has_days = timeline.run is not None and timeline.run.imported is not None
+        has_days = timeline.run is not None and not timeline.run.faults_known  # logs from production
         for host, name, path in names:
             try:
                 file = ServerLogFile(folder, host, path, LINES_MAX // len(names), BYTES_MAX // len(names), has_days)
-                file.is_candidate = host in timeline.candidates
+                if host in timeline.contenders.hosts:
+                    file.readable_line = timeline.contenders.readable_line
                 if len(file) and not (name == _EVENTS and self._has_lines_for_its_ops(host)):
                     evidence[file] = self._add(file, batches.get((host, name), []), wall_offsets.get(host), timeline)
             except OSError as error:
@@ -273,7 +275,7 @@ def _subfolders(timeline: Timeline) -> dict[str, str]:
 def _distinct(lines: Iterable[LogLine]) -> Iterator[LogLine]:
     """Yields the lines, skipping lines without words and repetitions that differ only in numbers.
 
-    Stack traces are kept whole. So are a candidate's ACT lines, because the late ones are the evidence.
+    Stack traces are kept whole. So are Onethrone's own records, because the late ones are the evidence.
     """
     seen: set[str] = set()
     for line in lines:
@@ -320,7 +322,7 @@ def lines_of(file: ServerLogFile, rows: Sequence[int]) -> Iterator[LogLine]:
     with contextlib.suppress(OSError):
         for row, data in zip(rows, file.read(rows), strict=True):
             raw = decoded(data)
-            text = readable_line(raw) if file.is_candidate else raw
+            text = file.readable_line(raw) if file.readable_line else raw
             shown, message = (_for_display(part, file.size_of(row)) for part in (text, log_layout.message(text)))
             level, estimated = LEVELS[file.levels[row]], bool(file.estimated[row])
             yield LogLine(host, path, row + 1, file.times[row], estimated, level, shown, message, text != raw)

@@ -16,7 +16,7 @@ from functools import cached_property
 from onethrone.checker.facts.clients import BUILT_IN
 from onethrone.checker.history import Op
 from onethrone.harness.report.server_logs.templates import LENGTH_MAX, template
-from onethrone.plugins.system_files.commands_on_host import PREFIX
+from onethrone.harness.systems.supervisors import PREFIX
 
 ERRORS_MAX = 1_000
 """Maximum number of distinct client errors that are remembered."""

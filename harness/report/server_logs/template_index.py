@@ -15,8 +15,8 @@ from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs, decod
 from onethrone.harness.report.server_logs.templates import template
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems.logs import log_layout
+from onethrone.harness.systems.supervisors import PREFIX
 from onethrone.harness.util import masking
-from onethrone.plugins.system_files.commands_on_host import PREFIX
 
 SHAPES_MAX = 100_000
 """Maximum number of lines that are parsed, in all logs together. Lines that differ only in hex digits count once."""

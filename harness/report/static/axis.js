@@ -4,6 +4,7 @@ import { AXIS, PHASE, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { colorsOf, nameOf, signOf } from './findings.js';
 import { timestamp } from './formatting.js';
+import { display } from './layers.js';
 import { used } from './legend.js';
 import { run } from './run.js';
 import { selection, view, xOf } from './view.js';
@@ -31,9 +32,9 @@ const drawPhase = (phase, i) => {
 
 export const drawAxis = () => {
   const extent = (size.width - size.gutter) / (view.until - view.from);
-  const room = !run.incident ? 76 : run.incident.hasDays ? 130 : 96;
+  const room = display.clock?.labelWidth ?? 76;
   const step = STEPS.find((s) => s * extent > room) || STEPS[STEPS.length - 1];
-  const shift = (run.incident?.origin ?? 0) % step; // puts ticks on round wall-clock times for imported logs
+  const shift = (display.clock?.origin ?? 0) % step; // puts ticks on round times of that clock
   ctx.font = `11px ${size.font}`;
   ctx.textAlign = 'center';
   const flag = selection.marker === null ? -Infinity : xOf(selection.marker);
@@ -42,7 +43,7 @@ export const drawAxis = () => {
     ctx.fillStyle = colors.faint;
     ctx.fillRect(x, AXIS - 5, 1, size.height);
     ctx.fillStyle = colors.dim;
-    const covered = x > flag - room / 3 && x < flag + room + (run.incident ? 40 : 14);
+    const covered = x > flag - room / 3 && x < flag + room + (display.clock ? 40 : 14);
     if (!covered && x > size.gutter + 16 && x < size.width - room * 0.29) ctx.fillText(timestamp(t, step), x, 11);
   }
   ctx.textAlign = 'left';

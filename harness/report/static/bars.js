@@ -8,11 +8,11 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawCrown, drawLabel, size } from './canvas.js';
 import { colors, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
-import { doingOf, isCandidate, isOnlyStore, isService, isStore } from './lease.js';
+import { askLayers } from './layers.js';
 import { used } from './legend.js';
 import { claim, drawRow, flushPicture, picture } from './picture.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from './run.js';
-import { epochOf, hostOf, isEstablished, phaseOf, roleOf, run } from './run.js';
+import { epochOf, hostOf, isEstablished, isService, isSupporting, phaseOf, roleOf, run } from './run.js';
 import { view } from './view.js';
 
 /* A bar's color shows the role. The bar is lower while the server starts, and while it joins a leader. */
@@ -26,8 +26,7 @@ const heightOf = (state) => {
 };
 const COLORS = ['dim', 'leaderless', 'leaderless', 'follower', 'elected', 'follower', 'looking'];
 const ENTRIES = ['down', 'looking', 'looking', 'follower', 'leader', 'follower', 'paused'];
-/* Returns the color name for a leader. The lock service's leader is paler than a candidate that works as leader. */
-const leaderColorOf = (lane) => (isStore(lane) ? 'elected' : 'leader');
+const leaderColorOf = (lane) => (isSupporting(lane) ? 'elected' : 'leader');
 const colorOf = (lane, state) => (isEstablished(state) ? leaderColorOf(lane) : COLORS[roleOf(state)]);
 
 /* Paints all of the lane's thin bars at once, through the pixel buffer in picture.js. */
@@ -72,9 +71,9 @@ const drawDown = (x, y, width) => {
 const labelsOf = (lane, k) => {
   const { words } = run;
   const role = roleOf(lane.s[k]);
-  if (isCandidate(lane)) return [doingOf(role) + epochOf(lane.e[k]), doingOf(role)];
+  const ofLayer = askLayers('barLabels', lane, k);
+  if (ofLayer) return ofLayer;
   if (isService(lane)) return ['running'];
-  if (isOnlyStore(lane)) return isEstablished(lane.s[k]) ? ['serving'] : [];
   const epoch = lane.e[k] < 0 ? '' : `${words.epoch} ${lane.e[k]}`;
   const withEpoch = (text) => (epoch ? [`${text} · ${epoch}`] : []);
   if (role === STARTING) return [];
@@ -87,7 +86,7 @@ const labelsOf = (lane, k) => {
 };
 const drawText = (lane, k, x, width) => {
   const middle = lane.y + BAR / 2 + 0.5;
-  if (!isEstablished(lane.s[k]) || isStore(lane)) {
+  if (!isEstablished(lane.s[k]) || isSupporting(lane)) {
     drawLabel(labelsOf(lane, k), x + 5, middle, width - 8, colors.ink);
     return;
   }
@@ -142,7 +141,7 @@ export const drawBars = (lane) => {
   }
   paintThin(lane);
   for (let role = 0; role < ENTRIES.length; role++) {
-    if ((rolesDrawn >> role) & 1) used.add(role === LEADING && isStore(lane) ? 'store' : ENTRIES[role]);
+    if ((rolesDrawn >> role) & 1) used.add(role === LEADING && isSupporting(lane) ? 'supporting' : ENTRIES[role]);
   }
   rolesDrawn = 0;
 };

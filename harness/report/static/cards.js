@@ -4,19 +4,19 @@ import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
 import { nameOf } from './findings.js';
 import { duration, lookUp, orDash, timestamp, withRole, zxid } from './formatting.js';
-import { doingOf, isCandidate, isService } from './lease.js';
+import { askLayers } from './layers.js';
 import { logLinks } from './log_rows.js';
 import { arrival, arrived, describeMessage, messages } from './messages.js';
 import { describeMember } from './membership.js';
 import { DOWN, LOOKING, PHASES, STARTING } from './run.js';
-import { epochOf, hostOf, isEstablished, nameOfRole, phaseOf, roleOf, run } from './run.js';
+import { epochOf, hostOf, isEstablished, isService, nameOfRole, phaseOf, roleOf, run } from './run.js';
 
 const EVIDENCE_MAX = 260;
 const tip = byId('tip');
 const pinned = byId('pinned');
 
 /* Builds a card from a title, [name, text] rows and an optional reason. Empty rows are skipped. */
-const card = (title, rows, reason) => {
+export const card = (title, rows, reason) => {
   const box = element('div', undefined, 'card');
   const head = element('p');
   head.append(element('b', title));
@@ -32,7 +32,7 @@ const card = (title, rows, reason) => {
   box.append(table);
   return box;
 };
-const spanRows = (a, b) => [
+export const spanRows = (a, b) => [
   ['from', timestamp(a)],
   ['to', timestamp(b)],
   ['for', duration(b - a)],
@@ -59,16 +59,6 @@ const blockedCard = (lane, blocked) => {
 };
 const memberCard = (lane, member) =>
   card(`${lane.host.name}: ${describeMember(member)}`, [...spanRows(member.a, member.b), ['change', member.why]]);
-const workingCard = (r) => {
-  const reportCount = String(run.lease.reportCounts[run.leaderships.indexOf(r)]);
-  const title = `${run.hosts[r.h].name} works as leader${epochOf(r.e, ' with ')}`;
-  return card(title, [...spanRows(r.a, r.b), ['work reports', reportCount]]);
-};
-const candidateCard = (lane, k) => {
-  const title = `${lane.host.name}: ${doingOf(roleOf(lane.s[k]))}${epochOf(lane.e[k], ' with ')}`;
-  const rows = spanRows(lane.t[k], k + 1 < lane.n ? lane.t[k + 1] : run.end);
-  return card(title, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
-};
 const leadershipCard = (r) => {
   const others = r.shared ? r.shared.filter((h) => h !== r.h) : [];
   const without = r.impaired.map(({ a, b, why }) => `${why.join(', ')} from ${timestamp(a)} to ${timestamp(b)}`);
@@ -134,32 +124,12 @@ const serviceCard = (lane, k) => {
   return card(`${withRole(lane.host)}: ${doing}`, rows, run.rest ? lookUp(run.rest.texts, lane.w[k]) : '');
 };
 
-const requestsCard = ({ name, bin, numbers, succeeded, failed, successTook, failureTook, error, errors }, k) => {
-  const count = (n, us) => (n ? `${n}, after ${n > 1 ? 'up to ' : ''}${duration(us)}` : '');
-  const rows = [
-    ['sent', `${timestamp(numbers[k] * bin)} to ${timestamp((numbers[k] + 1) * bin)}`],
-    ['succeeded', count(succeeded[k], successTook[k])],
-    ['failed', count(failed[k], failureTook[k])],
-  ];
-  return card(`Requests to ${name}`, rows, lookUp(errors, error[k]));
-};
-const applicationCard = ({ application, outage, bin, hanging }) => {
-  if (hanging) return card(`A request to ${application.name} is waiting for its answer`, spanRows(...hanging));
-  if (!outage) return requestsCard(application, bin);
-  const rows = [
-    ['from', timestamp(outage.a)],
-    ['to', timestamp(outage.b)],
-    ['most common error', outage.error],
-  ];
-  return card(outage.title, rows, outage.shares);
-};
-
 const healthCard = (lane, { a, b, passed, status, text }) => {
   const title = `${withRole(lane.host)}: health check ${passed ? 'passes' : 'fails'}`;
   return card(title, [...spanRows(a, b), ["Docker's status", status]], passed ? '' : text);
 };
 
-const podCard = (lane, { a, b, title, events }) =>
+const stripCard = (lane, { a, b, title, events }) =>
   card(`${withRole(lane.host)}: ${title}`, spanRows(a, b), events.join('; '));
 
 const findingCard = (finding) => {
@@ -177,12 +147,13 @@ const findingCard = (finding) => {
 
 /* Builds the card for a hit from `findAt` in pointer.js. If `whole` is true, long evidence is not truncated. */
 const cardOf = (hit, whole) => {
+  const ofLayer = askLayers('card', hit);
+  if (ofLayer) return ofLayer;
   if (hit.violation) return findingCard(hit.violation);
-  if (hit.application) return applicationCard(hit);
   if (hit.line) return card(hit.line.text, [['at', timestamp(hit.line.t)]]);
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
-  if (hit.health?.events) return podCard(hit.lane, hit.health);
+  if (hit.health?.events) return stripCard(hit.lane, hit.health);
   if (hit.health) return healthCard(hit.lane, hit.health);
   if (hit.member) return memberCard(hit.lane, hit.member);
   if (hit.phase)
@@ -192,10 +163,10 @@ const cardOf = (hit, whole) => {
     ]);
   if (hit.sum) return card('Compared with its deadline', spanRows(hit.sum.a, hit.sum.b), hit.sum.text);
   if (hit.gap) return card(run.wording.gap, spanRows(...hit.gap));
-  if (hit.leadership) return (run.lease ? workingCard : leadershipCard)(hit.leadership);
+  if (hit.leadership) return leadershipCard(hit.leadership);
   if (hit.fault) return faultCard(hit.fault);
   if (isService(hit.lane)) return serviceCard(hit.lane, hit.k);
-  return isCandidate(hit.lane) ? candidateCard(hit.lane, hit.k) : stateCard(hit.lane, hit.k, whole);
+  return stateCard(hit.lane, hit.k, whole);
 };
 
 export const hideTip = () => {
@@ -211,8 +182,8 @@ export const showTip = (hit, x, y) => {
 };
 
 /* Returns [element ID, link text] for the section that has the details of a hit, or null. */
-const targetOf = ({ fault, violation, application }) => {
-  if (application) return ['applications', 'show all outages'];
+const targetOf = ({ fault, violation, target }) => {
+  if (target) return target;
   if (fault && byId(`fault-${fault.id}`)) return [`fault-${fault.id}`, 'show in the fault table'];
   if (!violation) return null;
   return [violation.n === null ? 'noted' : `violation-${violation.n}`, 'show details'];

@@ -2,10 +2,10 @@
 
    This is what the checker knows (see report/chart/connectivity.py). A fault's effect has a level: 0 is inactive, 1 is
    possibly active, and 2 is certainly active. */
-import { doingOf, isCandidate, isOnlyStore, isService } from './lease.js';
+import { askLayers } from './layers.js';
 import { describeMember, isOutside, memberAt } from './membership.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES } from './run.js';
-import { epochOf, hostOf, run, stateOf } from './run.js';
+import { hostOf, isService, run, stateOf } from './run.js';
 
 export const possibly = (level) => (level === 1 ? ' (possibly)' : '');
 
@@ -60,11 +60,10 @@ export const describeState = (lane, t, cluster) => {
     const level = cluster.has(kind, lane.index);
     if (level) faults.push(`${text}${possibly(level)}`);
   }
-  // A probe may still see work while the candidate's process is down, so check candidates first.
-  if (isCandidate(lane)) return [...new Set([doingOf(state.role) + epochOf(state.epoch, ', '), ...faults])];
+  const ofLayer = askLayers('describeState', lane, t, { faults, isDown: isDown(lane, t, cluster) });
+  if (ofLayer) return ofLayer;
   if (isDown(lane, t, cluster)) return isOutside(lane, t) ? faults : ['down', ...faults];
   if (isService(lane)) return ['running', ...faults];
-  if (isOnlyStore(lane)) return [state.established ? 'serving' : 'starting', ...faults];
   if (!lane.isMember) return [`not in this ${run.words.group}`, ...faults];
   const isJoining = run.words.zab && state.role >= FOLLOWING && state.phase < BROADCAST;
   return [describeRole(state) + (isJoining ? ` in ${PHASES[state.phase]}` : ''), ...faults];

@@ -1,14 +1,14 @@
 /* The search box. It finds a server by name or role, a fault, an epoch, a time, an op, or text in findings,
-   reasons, faults, messages and the errors of applications. */
-import { applicationLanes } from './applications.js';
+   reasons, faults, messages and layers. */
 import { canvas } from './canvas.js';
 import { byId, element } from './elements.js';
 import { HARMS, nameOf, signOf } from './findings.js';
 import { timestamp, withRole } from './formatting.js';
 import { showOp } from './history.js';
 import { onKeys } from './keys.js';
+import { display, tellLayers } from './layers.js';
 import { describeMessage, messages } from './messages.js';
-import { choose, chooseAt, goToApplication, goToBar, goToFault, goToLeadership } from './navigation.js';
+import { choose, chooseAt, goToBar, goToFault, goToLeadership } from './navigation.js';
 import { goToMessage, goToTime, goToViolation } from './navigation.js';
 import { run } from './run.js';
 import { selection, view } from './view.js';
@@ -20,15 +20,9 @@ const list = byId('found');
 let matches = [];
 let matchAt = -1;
 
-/* Parses a time of day, and returns the first run time at which the imported logs' clock shows it, or null. */
-const wallTimeIn = (text) => {
-  const m = /^(\d\d?):(\d\d)(?::(\d\d(?:\.\d+)?))?$/.exec(text);
-  const us = m && ((Number(m[1]) * 60 + Number(m[2])) * 60 + Number(m[3] || 0)) * 1e6;
-  return m ? (us - (run.incident.origin % 86400e6) + 86400e6) % 86400e6 : null;
-};
 /* Parses a time such as "9.3 s" or "12:09" into microseconds, or returns null. */
 const timeIn = (text) => {
-  if (run.incident) return wallTimeIn(text);
+  if (display.clock) return display.clock.parse(text);
   const s = /^(\d+(?:\.\d+)?)\s*s$/.exec(text);
   if (s) return Number(s[1]) * 1e6;
   const m = /^(?:(\d+):)?(\d+):(\d\d(?:\.\d+)?)$/.exec(text);
@@ -69,24 +63,8 @@ const findFindings = (text, add) => {
         add(`${name} lost writes, acknowledged until ${timestamp(bar.b)}`, bar.a, () => goToBar(finding, bar));
       }
     } else if (mark) {
-      for (const bar of bars) add(`${name} ${finding.application}: write ${mark}`, bar.a, () => goToBar(finding, bar));
+      for (const bar of bars) add(`${name} ${finding.markText ?? mark}`, bar.a, () => goToBar(finding, bar));
     } else add(`${name} ${message}`, t, () => (n === null ? goToBar(finding, bars[0]) : goToViolation(n)));
-  }
-};
-/* Searches the outages of the applications, and the first request that got each error. */
-const findApplications = (text, add) => {
-  for (const application of applicationLanes()) {
-    const { name, bin, numbers, error, errors } = application;
-    for (const outage of application.outages) {
-      if (!`${name} was down, application, downtime, outage`.toLowerCase().includes(text)) break;
-      const go = () => goToApplication({ application, outage }, outage.a, outage.b);
-      add(outage.title, outage.a, go);
-    }
-    errors.forEach((message, index) => {
-      const k = message.toLowerCase().includes(text) ? error.indexOf(index) : -1;
-      const t = numbers[k] * bin;
-      if (k >= 0) add(`${name}: ${message}`, t, () => goToApplication({ application, bin: k }, t, t));
-    });
   }
 };
 /* Searches faults, reasons and messages. */
@@ -135,7 +113,7 @@ const search = (query) => {
   findNames(text, add);
   findEpochs(text, epoch, add);
   if (!epoch) findFindings(text, add);
-  if (!epoch) findApplications(text, add);
+  if (!epoch) tellLayers('find', text, add);
   if (!epoch) findText(text, add, isFull);
   return results;
 };

@@ -1,20 +1,11 @@
 /* Formats times and numbers. Times are in microseconds. */
+import { display } from './layers.js';
 import { run } from './run.js';
-
-/* Formats a time as the wall-clock time of the imported logs. */
-const wallTime = (us, digits, step) => {
-  const at = run.incident.origin + Math.round(us);
-  const date = new Date(Math.floor(at / 1e3));
-  const day = `${date.toUTCString().slice(8, 11)} ${date.getUTCDate()}`;
-  if (step >= 86400e6) return day;
-  const fraction = digits ? `.${String(at % 1e6).padStart(6, '0')}`.slice(0, step < 10 ? 4 : digits + 1) : '';
-  return `${run.incident.hasDays ? `${day} ` : ''}${date.toISOString().slice(11, step >= 60e6 ? 16 : 19)}${fraction}`;
-};
 
 /* Formats a time in the run, with enough decimals to distinguish times that are `step` apart. */
 export const timestamp = (us, step = 1000) => {
   const digits = step >= 1e6 ? 0 : step >= 1e5 ? 1 : step >= 1e4 ? 2 : step >= 1e3 ? 3 : 6;
-  if (run.incident) return wallTime(us, digits, step);
+  if (display.clock) return display.clock.format(us, digits, step);
   const sign = us < 0 ? '−' : '';
   const s = Math.abs(us) / 1e6;
   if (run.end <= 600e6 || s < 599.9995) return `${sign}${s.toFixed(digits)} s`;
@@ -34,7 +25,7 @@ export const duration = (us) => {
   const tenths = Math.round(ms / 100); // the verdict rounds the same way
   if (tenths < 600) return `${(tenths / 10).toFixed(1)} s`;
   const seconds = Math.round(us / 1e6);
-  if (run.incident && seconds >= 3600) return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds / 60) % 60} min`;
+  if (display.clock && seconds >= 3600) return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds / 60) % 60} min`;
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;
 };
 

@@ -11,7 +11,7 @@ const COLORS = { 'check-passes': 'good', 'check-starting': 'dim', 'check-fails':
 
 const periodsOf = (lane) => run.health?.[lane.index] ?? [];
 const legendEntryOf = ({ entry, passed, status }) => {
-  if (entry) return entry; // the state of a pod (see report/chart/pods.py)
+  if (entry) return entry; // a plug-in's strip names its entry, its `title` and its `events`
   if (passed) return 'check-passes';
   return status === 'healthy' ? 'check-fails' : `check-${status}`;
 };

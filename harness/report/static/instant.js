@@ -5,10 +5,9 @@
 import { clusterAt, describeLinks, describeState, isDown, possibly } from './connectivity.js';
 import { byId, element, svgElement } from './elements.js';
 import { timestamp, withRole } from './formatting.js';
-import { describeLeader, whyUnknown } from './incident.js';
-import { describeActing, isService, isStore } from './lease.js';
+import { askLayers, display } from './layers.js';
 import { isOutside } from './membership.js';
-import { FOLLOWING, PAUSED, run, stateOf } from './run.js';
+import { FOLLOWING, PAUSED, isService, isSupporting, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
 
 const SERVERS_MAX = 12;
@@ -97,7 +96,7 @@ const drawNode = (lane, t, cluster) => {
   const isIn = isInMajority(lane, cluster);
   const follows = !gone && role >= FOLLOWING && role !== PAUSED;
   const names = ['node', gone && 'down', leads && 'leading', follows && 'following', isIn && 'due'];
-  if (isStore(lane)) names.push('store');
+  if (isSupporting(lane)) names.push('supporting');
   const node = svgElement('g', { class: names.filter(Boolean).join(' ') });
   node.append(svgElement('title', {}, `${withRole(lane.host)}: ${describeState(lane, t, cluster).join(', ')}`));
   if (isIn) node.append(svgElement('circle', { class: 'ring', cx: x, cy: y, r: radius + 3.5 }));
@@ -125,7 +124,7 @@ const drawTable = (t, cluster) => {
   const rows = run.lanes.map((lane) => {
     const row = element('tr');
     const name = element('th', lane.host.name);
-    const text = whyUnknown(lane, t) ? [whyUnknown(lane, t)] : describeState(lane, t, cluster);
+    const text = describeState(lane, t, cluster);
     name.scope = 'row';
     if (nodeLabel(lane) !== lane.host.name) name.append(element('span', ` (${nodeLabel(lane)})`, 'dim'));
     if (lane.host.label) name.append(element('span', lane.host.label, 'role'));
@@ -136,10 +135,6 @@ const drawTable = (t, cluster) => {
     return row;
   });
   document.querySelector('#instant-table tbody').replaceChildren(...rows);
-};
-const describeLease = (t, cluster) => {
-  const isUnavailable = cluster.known && !cluster.majority && run.lanes.some(isStore);
-  return describeActing(t) + (isUnavailable ? ' The lock service is unavailable.' : '');
 };
 const describeMajority = (t, cluster) => {
   if (!cluster.known) return 'This page omits the faults at this time. See history.jsonl.';
@@ -180,9 +175,9 @@ export const drawInstant = (t) => {
   for (const listener of listeners) listener(t);
   const cluster = clusterAt(t);
   byId('instant-h').textContent = `At ${timestamp(t)}`;
-  const status = run.lease ? describeLease(t, cluster) : describeMajority(t, cluster) + describeOldLeader(t, cluster);
-  byId('instant-status').textContent = run.incident ? describeLeader(t) : status;
-  if (!run.incident) drawGraph(t, cluster); // logs do not show the links
+  byId('instant-status').textContent =
+    askLayers('describeInstant', t, cluster) ?? describeMajority(t, cluster) + describeOldLeader(t, cluster);
+  if (display.hasLinks) drawGraph(t, cluster);
   drawTable(t, cluster);
 };
 export const redrawInstant = () => {

@@ -3,7 +3,7 @@ import { drawBars } from './bars.js';
 import { BAR, THIN, ctx, drawLabel, size } from './canvas.js';
 import { POSSIBLY, colors, pixels } from './colors.js';
 import { drawHealth, healthHeight } from './health.js';
-import { drawUnknown } from './incident.js';
+import { tellLayers } from './layers.js';
 import { used } from './legend.js';
 import { LINES, drawRow, flushPicture, picture } from './picture.js';
 import { drawMembership, membershipHeight } from './membership.js';
@@ -88,7 +88,7 @@ export const drawLane = (lane) => {
   drawPauses(lane);
   drawMembership(lane, y + BAR + 1);
   drawHealth(lane);
-  if (run.incident) drawUnknown(lane);
+  tellLayers('drawLane', lane);
   drawBlocked(lane);
   const { chosen } = selection;
   if (!chosen || chosen.lane !== lane || chosen.k >= n) return;

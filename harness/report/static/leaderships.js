@@ -3,7 +3,7 @@
 import { BAR, ROOM_MIN, THIN, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { colors } from './colors.js';
 import { duration } from './formatting.js';
-import { drawUnknownLeader } from './incident.js';
+import { tellLayers } from './layers.js';
 import { used } from './legend.js';
 import { epochOf, run } from './run.js';
 import { view, xOf } from './view.js';
@@ -108,7 +108,7 @@ export const drawLeaderships = (top) => {
   const extent = (size.width - size.gutter) / (view.until - view.from);
   const inView = run.leaderships.filter((r) => r.b >= view.from && r.a <= view.until);
   drawOutages(inView, top, extent);
-  if (run.incident) drawUnknownLeader(top);
+  tellLayers('drawBehindLeaders', top);
   // Thin leaderships that touch are drawn as one rectangle, from `start` to `end`.
   let start = 0;
   let end = 0;

@@ -68,8 +68,8 @@ export const goToFault = (f) => {
   pin({ fault: f });
 };
 
-/* Goes to a period in an application's lane, and pins the card for `hit`. */
-export const goToApplication = (hit, a, b) => {
+/* Goes to a period in a layer's row, and pins the card for `hit`. */
+export const goToHit = (hit, a, b) => {
   goToTime(a, b);
   pin(hit);
 };

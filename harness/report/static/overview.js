@@ -3,6 +3,7 @@ import { size } from './canvas.js';
 import { colors } from './colors.js';
 import { byId } from './elements.js';
 import { colorsOf } from './findings.js';
+import { display } from './layers.js';
 import { run } from './run.js';
 import { schedule, selection, setView, view } from './view.js';
 
@@ -49,7 +50,7 @@ const drawWhole = () => {
   ctx.fillStyle = colors.dim;
   ctx.font = `11px ${size.font}`;
   ctx.textBaseline = 'middle';
-  ctx.fillText(size.gutter > 70 && !run.incident ? 'whole run' : 'all', 12, HEIGHT / 2);
+  ctx.fillText(size.gutter > 70 && display.hasPhases ? 'whole run' : 'all', 12, HEIGHT / 2);
   whole = document.createElement('canvas');
   whole.width = strip.width;
   whole.height = strip.height;

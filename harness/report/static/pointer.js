@@ -1,5 +1,4 @@
 /* Handles the pointer on the timeline: hit testing, panning, zooming, and dragging to select a range. */
-import { applicationAt } from './applications.js';
 import { arrowAt } from './arrows.js';
 import { SPAN_WIDTH_MIN } from './axis.js';
 import { AXIS, BAR, PHASE, canvas, size } from './canvas.js';
@@ -9,6 +8,7 @@ import { faultAt } from './faults.js';
 import { gapAt } from './gaps.js';
 import { healthAt, isOnHealth } from './health.js';
 import { drawInstant, setInstant } from './instant.js';
+import { askLayers } from './layers.js';
 import { noteAt } from './notes.js';
 import { memberAt } from './membership.js';
 import { run } from './run.js';
@@ -34,7 +34,7 @@ const inLane = (lane, y, t) => {
   return k < 0 ? null : { lane, k };
 };
 /* Returns the *hit* at a point, or null. A hit is an object whose keys say what is there: violation, line,
-   message, blocked, health, member, phase, gap, sum, leadership, fault, application or lane. */
+   message, blocked, health, member, phase, gap, sum, leadership, fault or lane. Layers add their own. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
@@ -55,8 +55,8 @@ const findAt = (x, y) => {
   if (isOnLeaders(y)) return leadershipOrOutage(y, t);
   const sum = gapAt(x, y);
   if (sum) return { sum };
-  const inApplication = applicationAt(x, y);
-  if (inApplication) return inApplication;
+  const inLayer = askLayers('hitAt', x, y);
+  if (inLayer) return inLayer;
   const lane = run.lanes.find((l) => y >= l.y - 3 && y <= l.y + l.height);
   if (lane) return inLane(lane, y, t);
   const phase = y >= AXIS && y < AXIS + PHASE && run.phases.findLast((p) => p.t <= t);

@@ -11,6 +11,7 @@
 
    Times are in microseconds since the run began. */
 import { lastAtMost, peaksOf, stacked, sum, unpack } from './columns.js';
+import { display, tellLayers } from './layers.js';
 
 const ROLES = ['down', 'starting', 'LOOKING', 'FOLLOWING', 'LEADING', 'OBSERVING', 'paused'];
 export const PHASES = ['election', 'discovery', 'synchronization', 'broadcast'];
@@ -20,7 +21,7 @@ export const LOOKING = 2;
 export const FOLLOWING = 3;
 export const LEADING = 4;
 export const OBSERVING = 5;
-export const PAUSED = 6; // only a candidate for a lease
+export const PAUSED = 6; // only a contender that is not a server
 export const BROADCAST = 3;
 
 export const run = {
@@ -29,10 +30,8 @@ export const run = {
   phases: [],
   notes: [], // notes from a test, each with its time `t` and `text`
   outages: [],
-  primaries: [], // in imported logs, the leaders that have no lane
-  unknown: [], // in imported logs, the periods that contain an outage whose exact times are unknown
   words: null, // the system's own terms (checker/text/vocabulary.py)
-  wording: null, // for the row of leaders, with or without a lease
+  wording: null, // for the row of leaders
   observed: [0, 0], // from the first server start until the final shutdown
   wholeExplanation: [], // the "What happened" lines: the number `n`, the time `t`, the host `h` or null, and `text`
   explanationGroup: 0,
@@ -50,13 +49,10 @@ export const run = {
   leaderships: [],
   sharedEpochs: new Set(),
   connectivity: null,
-  lease: null, // lease.js
   membership: null, // membership.js
   gaps: [], // gaps.js
   health: null, // health.js
-  incident: null, // incident.js
   clients: null,
-  applications: [], // applications.js
   transitions: 0,
   rest: null, // what cards and the history's lines need, once it is read
 };
@@ -69,6 +65,10 @@ export const epochOf = (e, separator = ' · ') =>
 export const roleOf = (state) => state % 10;
 export const phaseOf = (state) => Math.floor((state % 100) / 10);
 export const isEstablished = (state) => state >= 100;
+/* A service reports no state. It is either running or down. */
+export const isService = (lane) => ['service', 'coordinator'].includes(lane.host.role);
+/* A layer sets this for servers that are not under test. They are set apart, and their leader is paler. */
+export const isSupporting = (lane) => Boolean(lane.host.isSupporting);
 
 /* The drawing priority of each role when several states share a pixel. An established leader outranks them all. */
 const RANK = [3, 2, 2, 1, 4, 1, 3];
@@ -106,16 +106,16 @@ const readPhases = () => {
 /* Decodes the leaderships. Each has an epoch `e`, a host `h`, a start `a` and an end `b`. */
 const readLeaderships = ({ e, h, a, b }) => {
   const { epoch: name, leader } = run.words;
-  run.wording = run.lease
-    ? { epoch: 'token', row: 'leader', nobody: 'no leader', gap: 'No leader', number: (n) => run.lease.tokens[n] }
-    : { epoch: name, row: leader, nobody: `no ${leader}`, gap: `No ${leader}`, number: (n) => (n < 0 ? '' : `${n}`) };
+  const number = (n) => (n < 0 ? '' : `${n}`);
+  const usual = { epoch: name, row: leader, nobody: `no ${leader}`, gap: `No ${leader}`, number };
+  run.wording = display.leaderWording ?? usual;
   const leaderships = (run.leaderships = e.map((epoch, i) => ({ e: epoch, h: h[i], a: a[i], b: b[i] })));
   const holders = new Map(); // each epoch's leader, or a set of them if it had several
   let until = -1;
   leaderships.forEach((r, i) => {
     // This leader overlaps with the previous leader until `joint`, and with the next from `rivaled` on.
     r.joint = Math.min(Math.max(until, r.a), r.b);
-    r.rivaled = run.lease ? r.b : Math.min(leaderships[i + 1]?.a ?? r.b, r.b);
+    r.rivaled = display.leadersAreServers ? Math.min(leaderships[i + 1]?.a ?? r.b, r.b) : r.b;
     until = Math.max(until, r.b);
     const held = holders.get(r.e);
     if (held === undefined) holders.set(r.e, r.h);
@@ -150,7 +150,7 @@ const readImpaired = () => {
   const { connectivity, leaderships } = run;
   const intervals = [];
   const until = connectivity.until === null ? run.end : connectivity.until;
-  (run.lease ? [] : connectivity.majority).forEach(([t, hosts], k) => {
+  (display.leadersAreServers ? connectivity.majority : []).forEach(([t, hosts], k) => {
     const next = connectivity.majority[k + 1];
     const isOf = (h) => !hosts.includes(h);
     if (hosts) intervals.push({ a: t, b: next ? next[0] : until, isOf, why: 'outside the majority' });
@@ -189,7 +189,7 @@ const isInGroup = ({ g }) => g === null || g === run.group;
 const readSpans = () => {
   const noted = run.noted.filter((finding) => isInGroup(finding) && finding.harm && finding.level !== 'unproven');
   const bars = new Map(); // Several servers may have lost the same writes. The worst finding keeps the bar.
-  // The lane of an application marks its lost and duplicated writes.
+  // A layer draws the findings that have a mark.
   for (const finding of [...run.violations, ...noted].filter(({ mark }) => !mark)) {
     for (const bar of finding.bars) {
       const key = `${finding.code} ${bar.a} ${bar.b}`;
@@ -218,8 +218,6 @@ const OF_GROUP = [
   'leaderships',
   'sharedEpochs',
   'outages',
-  'unknown',
-  'primaries',
   'connectivity',
   'violations',
   'spans',
@@ -236,7 +234,7 @@ const readGroup = () => {
   readConnectivity();
   readImpaired();
   readSpans();
-  groups[run.group] = Object.fromEntries(OF_GROUP.map((key) => [key, run[key]]));
+  groups[run.group] = Object.fromEntries([...OF_GROUP, ...display.groupKeys].map((key) => [key, run[key]]));
 };
 /* Switches `run` to another group. Returns false if the page does not include that group, or has not loaded it yet. */
 export const enterGroup = (index) => {
@@ -250,7 +248,8 @@ export const readTimeline = async () => {
   const { violations, ...read } = await unpack('timeline');
   Object.assign(run, read, { allViolations: violations });
   run.end = Math.max(run.end, 1000);
-  if (!run.incident) readPhases();
+  tellLayers('prepare');
+  if (display.hasPhases) readPhases();
   readGroup();
   run.transitions = run.lanes.reduce((n, lane) => n + lane.n, 0);
 };

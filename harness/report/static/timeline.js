@@ -1,5 +1,4 @@
 /* Lays out and draws the timeline, with all lanes on one canvas. */
-import { drawApplications, drawApplicationsGutter, layoutApplications } from './applications.js';
 import { drawArrows } from './arrows.js';
 import { SPAN, drawAxis, drawMarker, drawSpans, flagViolations } from './axis.js';
 import { BAR_ROWS } from './bars.js';
@@ -12,13 +11,13 @@ import { duration, timestamp } from './formatting.js';
 import { drawFaults, faultsTop, layoutFaults } from './faults.js';
 import { drawGaps, gapsMiddle, layoutGaps } from './gaps.js';
 import { drawLane, layoutLane } from './lanes.js';
+import { display, layoutLayers, tellLayers } from './layers.js';
 import { drawLeaderships } from './leaderships.js';
-import { drawOverlaps, isService, isStore } from './lease.js';
 import { showLegend } from './legend.js';
 import { drawNotes, layoutNotes, notesTop } from './notes.js';
 import { drawOverview, layoutOverview } from './overview.js';
 import { layoutPicture } from './picture.js';
-import { run } from './run.js';
+import { isService, isSupporting, run } from './run.js';
 import { drawExplanation, layoutExplanation, explanationTop } from './explanation.js';
 import { drawWith, selection, view, xOf } from './view.js';
 
@@ -26,8 +25,8 @@ const SPANS_TOP = AXIS + PHASE;
 let leadersTop = 0;
 const shortened = new Map(); // cached names, truncated to fit the left column
 
-/* The lanes of the lock service and of other services are set apart, below the rest. */
-const isBeside = (lane) => isStore(lane) || isService(lane);
+/* The lanes of supporting servers and of services are set apart, below the rest. */
+const isBeside = (lane) => isSupporting(lane) || isService(lane);
 
 export const isOnLeaders = (y) => y >= leadersTop && y < leadersTop + BAR;
 /* Returns the row of violation bars at `y`, or -1. */
@@ -41,13 +40,12 @@ export const isOnUpperLeader = (y) => y - leadersTop < BAR / 2;
 export const layoutTimeline = () => {
   size.width = stage.clientWidth;
   if (size.width < 1) return;
-  const hasLongName = run.applications.some(({ name }) => name.length > 9);
-  size.gutter = size.width < 640 ? 58 : hasLongName ? 132 : 92;
+  size.gutter = size.width < 640 ? 58 : display.gutter;
   shortened.clear();
   leadersTop = layoutFaults(layoutNotes(layoutExplanation(SPANS_TOP + run.spanRows * SPAN + 3)));
-  let y = layoutApplications(layoutGaps(leadersTop + BAR + GAP) + GAP + 2);
-  const firstStore = run.lanes.find(isBeside);
-  for (const lane of run.lanes) y = layoutLane(lane, lane === firstStore ? y + GAP : y) + GAP;
+  let y = layoutLayers(layoutGaps(leadersTop + BAR + GAP) + GAP + 2);
+  const firstBeside = run.lanes.find(isBeside);
+  for (const lane of run.lanes) y = layoutLane(lane, lane === firstBeside ? y + GAP : y) + GAP;
   size.height = layoutClients(y + 4) + 4;
   size.scale = window.devicePixelRatio || 1;
   canvas.dataset.gutter = size.gutter;
@@ -65,7 +63,7 @@ const drawName = (text, y, color, height, bold) => {
   ctx.fillStyle = color;
   if (!shortened.has(text)) {
     let shown = text;
-    const [, name, number] = text.match(/^(.*?)(\d{0,3})$/s); // pods differ only in their final number
+    const [, name, number] = text.match(/^(.*?)(\d{0,3})$/s); // names often differ only in their final number
     for (let kept = name.length - 1; kept > 0 && ctx.measureText(shown).width > size.gutter - 14; kept -= 1)
       shown = `${name.slice(0, kept)}…${number}`;
     shortened.set(text, shown);
@@ -93,10 +91,10 @@ const drawGutter = () => {
     ctx.fillStyle = colors.ink;
     ctx.fillRect(4, lane.y, 3, BAR);
   }
-  const firstStore = run.lanes.find(isBeside);
+  const firstBeside = run.lanes.find(isBeside);
   ctx.fillStyle = colors.line;
-  if (firstStore) ctx.fillRect(0, firstStore.y - GAP - 1, size.width, 1);
-  drawApplicationsGutter(drawName);
+  if (firstBeside) ctx.fillRect(0, firstBeside.y - GAP - 1, size.width, 1);
+  tellLayers('drawGutter', drawName);
   drawClientsGutter();
 };
 
@@ -144,9 +142,8 @@ export const drawTimeline = () => {
   drawNotes();
   drawFaults();
   drawLeaderships(leadersTop);
-  drawOverlaps(leadersTop);
   drawGaps();
-  drawApplications();
+  tellLayers('draw', leadersTop);
   drawClients();
   const leftOut = drawArrows();
   drawSelection();

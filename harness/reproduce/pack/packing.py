@@ -29,7 +29,6 @@ from onethrone.harness.systems import registry
 from onethrone.harness.util import secret_detection
 from onethrone.harness.util.filesystem import files, private_files
 from onethrone.harness.util.terminal.progress import working
-from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 HISTORY, REPORT = "history.jsonl", "report.html"
 
@@ -183,7 +182,7 @@ def _copy_masked(folder: Path, recorded: Mapping[str, Path], copy: Path, mask: E
         )
     if masked_verdict and REPORT in recorded:
         with contextlib.chdir(copy.parent):
-            report_run(Path(copy.name), masked_verdict, INCIDENTS)
+            report_run(Path(copy.name), masked_verdict)
     return omitted
 
 

@@ -24,7 +24,6 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.plan.generated_schedule import recovery_phase_s
 from onethrone.harness.report import report_run
 from onethrone.harness.report.explanation import explanation_of
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS
 from onethrone.harness.reproduce.shrink import passes, test_template
 from onethrone.harness.reproduce.shrink.case_file import SavedCase
 from onethrone.harness.reproduce.shrink.predicate import FailurePredicate
@@ -174,7 +173,7 @@ def write(case: SavedCase, out: Path) -> tuple[str, Path]:
         test.write_text(test_template.render(case, narrative), encoding="utf-8")
     except OSError as error:
         raise HarnessError(f"{out}: cannot save the run: {error.strerror}") from None
-    report_run(out, result.verdict, NO_INCIDENTS)
+    report_run(out, result.verdict)
     return narrative, test
 
 

@@ -2,7 +2,7 @@
 
 transitions         the state of a server after each of its ops
 leaders             who leads now, according to those states
-lease_leaderships   who worked as leader when, in a run whose candidates compete for a lease
+contenders          what the contenders did, in a run whose leader is not one of the servers
 membership          who was a member when
 timeline            all of these and the faults, over the whole run
 """

@@ -29,7 +29,7 @@ The rules:
     >>> leaders.leader(), leaders.converged(["n1", "n3"])
     ('n1', True)
 
-Where candidates compete for a lease, these servers are the lock service.  Times are nanoseconds.
+Times are nanoseconds.
 """
 
 from __future__ import annotations

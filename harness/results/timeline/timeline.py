@@ -15,7 +15,7 @@ The rules:
     them.
 3.  Feed the ops in the order of time if you can, or else as they arrive.
 4.  An op whose value does not have the checker's type changes nothing.  No op is modified.
-5.  A candidate for a lease has no transitions but its starts and stops.  Its work is in `lease_leaderships`.
+5.  Each plug-in of the run may add a `TimelineTracker`, which follows its own ops.
 6.  `membership_history` says who is a member when.
 7.  A service reports nothing.  It runs, unless a verified fault holds it down or it has exited by itself.
 8.  `health` has the results of the health checks of servers and services.
@@ -38,8 +38,8 @@ from __future__ import annotations
 import contextlib
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, Literal, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, Literal, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -61,29 +61,18 @@ from onethrone.checker.model.schema import (
     Reconfigure,
     RunOp,
     ServiceEvent,
-    Started,
-    Stopped,
 )
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
+from onethrone.extension import ExtensionPoint, Loader
+from onethrone.harness.results.timeline.contenders import OutsideContenders
 from onethrone.harness.results.timeline.leaders import LeaderEvent, Leaders, Leadership, LeadershipStart
 from onethrone.harness.results.timeline.membership import MembershipHistory, StatusChange
 from onethrone.harness.results.timeline.transitions import ServerTransition, transition_of, typed
-from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletOp
-from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
-from onethrone.plugins.leases.timeline import LeaseLeadership, LeaseLeaderships
 
 STARTING_OPS = 1000
 """Maximum number of ops in which to look for the versions that servers log when they start."""
 VERSIONS_MAX = 4
 NOTES_MAX = 1000
-_CANDIDATE_OPS: dict[str, type[msgspec.Struct]] = {
-    "act": WorkReport,
-    "lead": Lead,
-    "want": Want,
-    "started": Started,
-    "stopped": Stopped,
-}
 _VERSION = re.compile(r"\w[\w.+~-]{0,39}")
 
 RUNNING: Final = "OBSERVING"
@@ -197,22 +186,6 @@ class InjectedFault(msgspec.Struct):
         return [host for effect in self.effects for host in _strings(effect.get(effect_name))]
 
 
-class CandidateState(NamedTuple):
-    """What a candidate for a lease does from `time` on."""
-
-    time: int
-    doing: Literal["waiting", "working", "paused", "down"]
-    op: int
-    leadership: LeaseLeadership | None = None
-    reason: str = ""
-
-
-class WorkReported(NamedTuple):
-    """The event that a candidate reported working as leader."""
-
-    host: str
-
-
 class FaultStep(NamedTuple):
     """The event that a step of a fault was requested (`invoke`) or answered. `fault` already reflects the step."""
 
@@ -236,7 +209,7 @@ class PhaseStart(NamedTuple):
 
 
 class Note(NamedTuple):
-    """A line of text that a test or a candidate wrote into the history."""
+    """A line of text that a test or a host wrote into the history."""
 
     time: int
     text: str
@@ -250,8 +223,42 @@ class HealthChange(NamedTuple):
     health: HealthOp
 
 
-Event = LeaderEvent | WorkReported | FaultStep | PhaseStart | StatusChange
+Event = LeaderEvent | FaultStep | PhaseStart | StatusChange
 """What an op changed."""
+
+
+class TimelineTracker:
+    """Follows a plug-in's ops for one timeline, which creates it right after the `run` op.
+
+    The plug-in gets it back from `Timeline.tracker`. A tracker that is also an `OutsideContenders` becomes the
+    timeline's `contenders`.
+    """
+
+    def __init__(self, timeline: Timeline) -> None:
+        self.timeline = timeline
+
+    def feed(self, op: Op, fields: dict[str, Any]) -> None:
+        """Sees each op that is not a client's, before the timeline does. `fields` is the op's unvalidated value.
+
+        Raises:
+            msgspec.ValidationError: The op is malformed. The timeline then ignores it.
+        """
+
+    def observe(self, op: Op, event: Event) -> None:
+        """Sees each change that an op made to the timeline."""
+
+    def was_asked_to_stop(self, host: str, time: int) -> bool:
+        """Returns True if something other than a fault had asked a server to stop, so that its exit is no crash."""
+        return False
+
+
+class _DeclaresTracker(Protocol):
+    @property
+    def tracker(self) -> Loader[type[TimelineTracker]] | None: ...
+
+
+_REPORT: ExtensionPoint[_DeclaresTracker] = ExtensionPoint("report")
+_Tracker = TypeVar("_Tracker", bound=TimelineTracker)
 
 
 class Timeline:
@@ -272,32 +279,29 @@ class Timeline:
         self.labels: dict[str, str] = {}
         """The display names of the groups that have one."""
         self.transitions: dict[str, list[ServerTransition]] = {}
-        """Each host's transitions, in time order. Candidates come first, and then the hosts in the cluster's order."""
+        """Each host's transitions, in time order. The `contenders` come first, and then the servers in order."""
         self.services: dict[str, list[ServerTransition]] = {}
         """The transitions of each service that is a coordinator, has a health check, has exited or had a fault."""
         self.health: dict[str, list[HealthChange]] = {}
         """By host, each change in the result of its health check. A timeline with a window keeps only the latest."""
-        self.kubelet: list[Op] = []
-        """The `kubelet` ops, with typed values. A timeline with a window keeps none."""
         self._exited: set[str] = set()
-        self._restarting: set[str] = set()
+        self._why_held: dict[str, str] = {}
         self.leaderships: list[Leadership] = []
-        self.lease_leaderships = LeaseLeaderships(LeaseTerms("none", 0, 0, 0))
-        """The leaderships of the candidates for a lease. In such a run, `leaderships` are those of the lock service."""
+        """The leaderships among the servers."""
+        self.contenders = OutsideContenders()
+        self.trackers: list[TimelineTracker] = []
         self.membership_history = MembershipHistory(Membership({}))
         self.faults: dict[str, InjectedFault] = {}
         self.phases: list[PhaseStart] = []
         self.notes: list[Note] = []
         """The first `NOTES_MAX` notes in the history."""
-        self.candidate_errors: dict[str, list[Note]] = {}
-        """By candidate, the lines of the first `NOTES_MAX` errors that it reported."""
         self.now = 0
         """The latest time of any op."""
         self.end: End | None = None
         self._stated_version = ""
-        self._logged_versions: set[str] = set()
+        self.logged_versions: set[str] = set()
         self._starts: dict[str, Op] = {}
-        self._window_ns = window_ns
+        self.window_ns = window_ns
         self._acknowledged: dict[int, int] = {}
         """The time of each acknowledged write, by the index of its op.  A timeline with a window keeps none."""
 
@@ -322,28 +326,20 @@ class Timeline:
     @property
     def version(self) -> str:
         """The release under test, from the run's settings or else from its servers; empty if neither names one."""
-        logged = () if self.lease else self._logged_versions  # a lock service is not under test
+        logged = () if self.contenders.hosts else self.logged_versions  # the contenders are under test then
         return self._stated_version or "/".join(sorted(logged))
-
-    @property
-    def store_version(self) -> str:
-        """With a lease, the version that the lock service's servers report, or "" if they report none or several."""
-        return next(iter(self._logged_versions)) if self.lease and len(self._logged_versions) == 1 else ""
 
     @property
     def election(self) -> ElectionKind:
         """How the run's leader is chosen."""
         return self.run.election if self.run else AMONG_SERVERS
 
-    @property
-    def lease(self) -> LeaseTerms | None:
-        """The lease for which candidates compete; None if the servers elect a leader among themselves."""
-        return self.run.lease if self.run else None
-
-    @property
-    def candidates(self) -> list[str]:
-        """The hosts that compete for the lease."""
-        return self.run.candidates if self.run else []
+    def tracker(self, tracker_type: type[_Tracker]) -> _Tracker:
+        """Returns a plug-in's tracker. If the run does not use that plug-in, the result has seen no ops."""
+        for tracker in self.trackers:
+            if isinstance(tracker, tracker_type):
+                return tracker
+        return tracker_type(self)
 
     @property
     def voters(self) -> list[str]:
@@ -396,33 +392,6 @@ class Timeline:
         first = bisect_left(transitions, since, key=lambda transition: transition.time)
         return transitions[first : bisect_right(transitions, until, first, key=lambda transition: transition.time)]
 
-    def candidate_states(self, host: str, now: int | None = None) -> list[CandidateState]:
-        """Returns each change in what a candidate was doing: working, paused, waiting or down.
-
-        Working takes precedence, since what a probe sees may outlive the process. Pass `now` for a run in progress, so
-        that a leadership without a visible end is shown as ongoing.
-        """
-        layers: list[list[tuple[int, CandidateState | None]]] = [[], [], []]
-        work, pauses, process = layers
-        for leadership in self.lease_leaderships.of(host):
-            for span in leadership.spans:
-                work += [(span.since, CandidateState(0, "working", span.op, leadership)), (span.until + 1000, None)]
-        if work and now is not None and self.lease_leaderships.of(host)[-1].goes_on(now):
-            work.pop()
-        for fault in self.faults.values():
-            if fault.outcome == "verified" and host in fault.affected("paused"):
-                pauses.append(
-                    (fault.took_effect, CandidateState(0, "paused", fault.op, None, f"{fault.type} ({fault.id})"))
-                )
-                if fault.stop_requested is not None:
-                    pauses.append((fault.stop_requested, None))
-        for state in self.transitions.get(host, []):
-            doing: Literal["down", "waiting"] = "down" if state.role == "down" else "waiting"
-            process.append(
-                (state.time, CandidateState(0, doing, state.op, None, state.reason if doing == "down" else ""))
-            )
-        return _topmost(layers)
-
     def leaderships_of(self, group: str | None) -> list[Leadership]:
         """Returns the leaderships of one group, sorted by their start."""
         in_group = (leadership for leadership in self.leaderships if leadership.group == group)
@@ -444,11 +413,13 @@ class Timeline:
         """Applies the next op, with its untyped value from the history file, and returns the events that it caused."""
         self.now = max(self.now, op.time)
         if isinstance(op.process, int):
-            if op.type == "ok" and BUILT_IN.get(op.f) == "write" and self._window_ns is None:
+            if op.type == "ok" and BUILT_IN.get(op.f) == "write" and self.window_ns is None:
                 self._acknowledged[op.index] = op.time
             return []
         fields = op.value if isinstance(op.value, dict) else {}
         try:
+            for tracker in self.trackers:
+                tracker.feed(op, fields)
             if op.process == "controller":
                 events = self._feed_controller(op, fields)
             elif op.process == "nemesis":
@@ -460,7 +431,18 @@ class Timeline:
         if self.membership_history.membership.has_undecided:
             running = [host for host, state in self.leaders.latest.items() if state.role != "down"]
             events += self.membership_history.decide(op.time, running)
+        for tracker in self.trackers:
+            for event in events:
+                tracker.observe(op, event)
         return events
+
+    def hold_service(self, op: Op, host: str, why: str | None) -> None:
+        """Shows a service as down from `op` on, for a reason that only a tracker knows. None ends that."""
+        if why is None:
+            self._why_held.pop(host, None)
+        else:
+            self._why_held[host] = why
+        self._update_services(op, ())
 
     def _feed_controller(self, op: Op, fields: dict[str, Any]) -> list[Event]:
         """Applies an op of the controller, such as `run` or `phase`, and returns the events that it caused."""
@@ -469,11 +451,10 @@ class Timeline:
             self._stated_version = _version(fields["settings"])
             self.members |= self.run.groups or {}
             self.membership_history = MembershipHistory(Membership.of(self.run))
-            if self.run.lease:
-                self.lease_leaderships = LeaseLeaderships(self.run.lease)
-            self.transitions = {host: [] for host in [*self.run.candidates, *self.run.ensemble]} | self.transitions
+            self._add_trackers(self.run)
+            self.transitions = {host: [] for host in [*self.contenders.hosts, *self.run.ensemble]} | self.transitions
             self._update_services(op, self.run.coordinators)
-        elif op.f in ("service-exited", "service-started", "health", "kubelet") and self.run:
+        elif op.f in ("service-exited", "service-started", "health") and self.run:
             self._feed_service(self.run, op, fields)
         elif op.f == "group":
             group = typed(fields, GroupOp)
@@ -493,11 +474,14 @@ class Timeline:
             return [self.phases[-1]]
         return []
 
+    def _add_trackers(self, run: RunOp) -> None:
+        self.trackers = [declared.tracker()(self) for declared in _REPORT.of(run.plugins) if declared.tracker]
+        for tracker in self.trackers:
+            if isinstance(tracker, OutsideContenders):
+                self.contenders = tracker
+
     def _feed_service(self, run: RunOp, op: Op, fields: dict[str, Any]) -> None:
-        """Records that a service exited or started again, the result of a health check, or a pod's event."""
-        if op.f == "kubelet":
-            self._feed_kubelet(msgspec.structs.replace(op, value=typed(fields, KubeletOp)))
-            return
+        """Records that a service exited or started again, or the result of a health check."""
         if op.f == "health":
             self._feed_health(op, typed(fields, HealthOp))
             return
@@ -509,20 +493,10 @@ class Timeline:
             self._exited.difference_update(hosts)
         self._update_services(op, hosts)
 
-    def _feed_kubelet(self, op: Op) -> None:
-        """Keeps a typed `kubelet` op, and shows a coordinator as down while its container is not running."""
-        if self._window_ns is None:
-            self.kubelet.append(op)
-        if op.value.event == "stopped":
-            self._restarting.add(op.value.host)
-        elif op.value.event == "started":
-            self._restarting.discard(op.value.host)
-        self._update_services(op, ())
-
     def _feed_health(self, op: Op, health: HealthOp) -> None:
         """Adds a health check's result to the host's list if the result has changed, and updates the service states."""
         changes = self.health.setdefault(health.host, [])
-        if self._window_ns is not None:
+        if self.window_ns is not None:
             changes.clear()
         if not changes or changes[-1].health != health:
             changes.append(HealthChange(op.time, health))
@@ -533,35 +507,19 @@ class Timeline:
     # ---- servers -------------------------------------------------------------------------------------------------
 
     def _feed_server(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
-        """Applies an op from the host of a server or a candidate, and returns the events that it caused."""
-        if "version" in fields and op.f in ("started", "state") and len(self._logged_versions) < VERSIONS_MAX:
-            self._logged_versions |= {_version(fields)} - {""}
-        if op.f in _CANDIDATE_OPS and host in self.candidates and (events := self._feed_candidate(host, op, fields)):
-            return events
-        if op.f in ("complaint", "symptom") and host in self.candidates:
-            errors = self.candidate_errors.setdefault(host, [])
-            if len(errors) < NOTES_MAX:
-                errors.append(Note(op.time, str(fields.get("line") or fields.get("signature")), op.index))
-        if op.f == "recovered" and host in self.candidates:
-            self.lease_leaderships.resume(host, op.time)
+        """Applies an op from a host, and returns the events that it caused."""
+        if "version" in fields and op.f in ("started", "state") and len(self.logged_versions) < VERSIONS_MAX:
+            self.logged_versions |= {_version(fields)} - {""}
         if op.f == "members":
             self.membership_history.membership.on_members(host, typed(fields, Members))
         transition = transition_of(op)
         return self._enter(transition) if transition else []
-
-    def _feed_candidate(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
-        """Passes a candidate's op to `lease_leaderships`, and returns a `WorkReported` event for a work report."""
-        checked = msgspec.structs.replace(op, value=typed(fields, _CANDIDATE_OPS[op.f]))
-        self.lease_leaderships.add(checked, fields.get("last") is True)
-        return [WorkReported(host)] if op.f == "act" else []
 
     def _enter(self, transition: ServerTransition) -> list[Event]:
         """Records a server's transition and the leaderships that it begins, and returns the resulting events."""
         host, events = transition.host, self.leaders.feed(transition)
         if not events:
             return []
-        if transition.role == "down" and host in self.candidates:
-            self.lease_leaderships.stop(host)
         if self.group is None:
             self.group = transition.group
         if transition.group in (None, self.group):
@@ -583,7 +541,7 @@ class Timeline:
         holding = [one for one in faults if one.outcome == "verified" and one.until is None]
         stopped = [host for host, changes in self.health.items() if changes[-1].health.status == "stopped"]
         why_down = dict.fromkeys(stopped, "it is not running") | dict.fromkeys(self._exited, "it exited by itself")
-        why_down |= dict.fromkeys(self._restarting, "it is waiting for the kubelet")
+        why_down |= self._why_held
         why_down |= {host: f"{fault.type} ({fault.id})" for fault in holding for host in fault.takes_down}
         for host, states in self.services.items():
             if (host in why_down) != (states[-1].role == "down"):
@@ -596,9 +554,9 @@ class Timeline:
         Each host keeps the transition that gives its state at the start of the window, unless it would then have more
         than WINDOW_TRANSITIONS_MAX transitions.
         """
-        if self._window_ns is None:
+        if self.window_ns is None:
             return
-        oldest = self.now - self._window_ns
+        oldest = self.now - self.window_ns
         for transitions in self.lanes.values():
             older = bisect_right(transitions, oldest, key=lambda transition: transition.time) - 1
             del transitions[: max(0, older, len(transitions) - WINDOW_TRANSITIONS_MAX)]
@@ -624,8 +582,6 @@ class Timeline:
             _record_start(fault, op)
         elif value.step == "stop":
             _record_stop(fault, op, value)
-            for host in set(fault.affected("paused")).intersection(self.candidates):
-                self.lease_leaderships.resume(host, op.time)
         elif op.type == "ok":
             fault.changes += 1
         self._note_whether_it_had_effect(fault, msgspec.structs.replace(op, value=value))
@@ -654,24 +610,6 @@ class Timeline:
         elif (op.value.step, op.type) == ("stop", "ok") and (start := self._starts.pop(fault.id, None)) and self.run:
             with contextlib.suppress(TypeError, LookupError):  # nobody has validated these effects
                 fault.had_no_effect = RecordedFault([start, op], self.run, []).had_no_effect
-
-
-def _topmost(layers: Sequence[Sequence[tuple[int, CandidateState | None]]]) -> list[CandidateState]:
-    """Merges layers of state changes into one list, which has at each time the state of the first layer that has one.
-
-    Each layer lists the times at which its state changes. A state of None lets the lower layers show through.
-    """
-    current: list[CandidateState | None] = [None] * len(layers)
-    changes = [(time, depth, state) for depth, layer in enumerate(layers) for time, state in layer]
-    states: list[CandidateState] = []
-    shown = None
-    for time, depth, state in sorted(changes, key=lambda change: change[0]):
-        current[depth] = state
-        top = next(filter(None, current), None)
-        if top is not None and top is not shown:
-            states.append(top._replace(time=time))
-        shown = top
-    return states
 
 
 def _describe(fault: InjectedFault, value: FaultOp, fields: dict[str, Any]) -> None:

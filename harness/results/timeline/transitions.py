@@ -57,8 +57,7 @@ class ServerTransition(msgspec.Struct, gc=False):
     unknown_leader: str | None = None
     """The leader that it names, if that is no server of the run."""
     alive_at: int | None = None
-    """In imported logs, the last line that belongs to its previous state (`plugins.incidents.importer.signs_of_life`).
-    """
+    """If the history was made from logs, the last line that belongs to its previous state."""
     contact_at: int | None = None
     """The last line that shows the leader of that state at work."""
     after_silence: bool = False

@@ -32,7 +32,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TextIO
 
-from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.checker.text.plural import plural
 from onethrone.harness.results.timeline.membership import UNDECIDED
 from onethrone.harness.results.timeline.timeline import InjectedFault
 from onethrone.harness.runs.live_view.status import RunStatus, ServerStatus
@@ -224,7 +224,7 @@ def frame(watcher: HistoryWatcher, columns: int, rows: int, delay: str | None = 
         rest = [_faults_line(status, now, columns), *rest]
     if rows >= 12:
         head = [[("─" * (columns - 1), DIM)], *head]
-        rest = [rest[0], _lease_line(status) if status.timeline.lease else _clients_line(status), *rest[1:]]
+        rest = [rest[0], _leaders_line(status) or _clients_line(status), *rest[1:]]
     free_rows = max(0, rows - 1 - len(head) - len(rest))
     servers = list(status.servers.values())
     visible = servers if len(servers) <= free_rows else servers[: max(0, free_rows - 1)]
@@ -275,7 +275,7 @@ def _server_line(status: RunStatus, server: ServerStatus, columns: int) -> list[
         line.append((f"{server.system:<{system_width}}  ", DIM))
     if member_width := max(len(other.member) for other in status.servers.values()):
         line.append((f"{server.member:<{member_width}}  ", YELLOW if server.member in UNDECIDED.values() else DIM))
-    line.append((f"{role:<{16 if status.timeline.lease else 9}}  ", style))
+    line.append((f"{role:<{status.election.role_width}}  ", style))
     if columns >= 60 and status.has_phases:
         line.append((f"{server.phase:<15}  ", DIM))
     epoch = "" if server.epoch is None else f"{server.epoch_name} {server.epoch}"
@@ -297,14 +297,13 @@ def _faults_line(status: RunStatus, now: int, columns: int) -> list[Part]:
     return [("faults   ", DIM), (" · ".join(map(describe, faults)) or "none active", RED if faults else "")]
 
 
-def _lease_line(status: RunStatus) -> list[Part]:
-    """Returns the line that says which candidates are working as leader, in yellow unless there is exactly one."""
-    working = status.working
-    if len(working) > 1:
-        text = f"{join_with_and(working)} are working as leader"
-    else:
-        text = f"{working[0] if working else 'nobody'} is working as leader"
-    return [("lease    ", DIM), (text, "" if len(working) == 1 else YELLOW)]
+def _leaders_line(status: RunStatus) -> list[Part]:
+    """Returns the election's own line if it has one, in yellow unless there is exactly one leader."""
+    summary = status.election.summary()
+    if summary.line is None:
+        return []
+    label, text = summary.line
+    return [(f"{label:<9}", DIM), (text, "" if len(summary.leaders) == 1 else YELLOW)]
 
 
 def _clients_line(status: RunStatus) -> list[Part]:
@@ -324,9 +323,8 @@ def _findings_lines(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
     """Returns the "so far" line with the counts of violations, epochs and faults, then the first violation, if any."""
     status, checker = watcher.status, watcher.checker
     violations = checker.violations
-    leads, all_clear = plural(len(status.epochs), status.words.epoch), "no violations found"
-    if status.timeline.lease:
-        leads, all_clear = plural(status.timeline.lease_leaderships.count, "leader term"), status.overlaps_text
+    summary = status.election.summary()
+    leads, all_clear = plural(summary.total, summary.counted), summary.caveat or "no violations found"
     counts = f" · {leads} · {plural(status.verified, 'fault')} verified"
     if checker.error:
         return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]
@@ -336,7 +334,7 @@ def _findings_lines(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
             [("         ", ""), (f"{warnings[0].code}: {warnings[0].message}", YELLOW)],
         ]
     if not violations and not checker.suspected:
-        return [[("so far   ", DIM), (all_clear, YELLOW if status.overlaps else GREEN), (counts, "")]]
+        return [[("so far   ", DIM), (all_clear, YELLOW if summary.is_suspicious else GREEN), (counts, "")]]
     return [
         [("so far   ", DIM), (f"{plural(len(violations), 'violation')} found", RED if violations else ""),
          (f", {len(checker.suspected)} suspected" if checker.suspected else "", YELLOW), (counts, "")],

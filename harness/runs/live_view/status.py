@@ -7,8 +7,7 @@
 2.  `harness.results.timeline.leaders` says who leads.
 3.  Everything older than `WINDOW_NS` is forgotten, except for counts, so a long run does not need more memory.
 4.  In a run with many groups, the status is that of the first group that a server reports on.
-5.  In a run with a lease, `leader` is the leader of the lock service. A candidate that works as leader is "leading",
-    and its epoch is its fencing token.
+5.  `ElectionStatus` words what the view says about leaders. A plug-in with its own kind of election replaces it.
 
 Example:
 
@@ -23,25 +22,23 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Iterator
 from itertools import groupby
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
+from onethrone.checker.facts.clients import BUILT_IN
 from onethrone.checker.history import Op
-from onethrone.checker.text.plural import plural
+from onethrone.checker.history.custom import is_custom
 from onethrone.checker.text.vocabulary import Vocabulary
+from onethrone.extension import ExtensionPoint, Loader
 from onethrone.harness.results.timeline.leaders import Leadership, LeadershipEnd, LeadershipStart
 from onethrone.harness.results.timeline.membership import StatusChange
 from onethrone.harness.results.timeline.timeline import (
-    CandidateState,
     Event,
     FaultStep,
     InjectedFault,
     PhaseStart,
     Timeline,
-    WorkReported,
 )
 from onethrone.harness.results.timeline.transitions import ServerTransition
-from onethrone.plugins.applications.checker.ops import OF_APPLICATIONS
-from onethrone.plugins.leases.timeline import SILENCE_NS, LeaseLeadership
 
 WINDOW_NS = 90 * 1_000_000_000
 """How far back the status remembers states and faults."""
@@ -74,7 +71,7 @@ class ServerStatus(NamedTuple):
     epoch: int | None = None
     leader: int | None = None
     epoch_name: str = ""
-    """What the system calls `epoch`; for a candidate, "token"."""
+    """What the system calls `epoch`."""
     member: str = ""
     """Such as "voter", "spare" or "leaving"; empty in a run whose members cannot change."""
 
@@ -95,12 +92,62 @@ def state_kind(state: ServerTransition) -> str:
     return "" if state.role == "starting" else state.role.lower()
 
 
-_CANDIDATE_KINDS = {"working": "leading", "waiting": "waiting", "paused": "waiting", "down": "down"}
+class LeaderSummary(NamedTuple):
+    """What a live view says about the leaders so far."""
+
+    role: str
+    leaders: list[str]
+    """The hosts that have that role now."""
+    counted: str
+    """What `total` counts, such as "epoch"."""
+    total: int
+    epoch_heading: str
+    leader_heading: str
+    """The headings of two columns in the table of servers."""
+    caveat: str = ""
+    """What to say instead of "no violations found", if the guarantees are only checked at the end."""
+    is_suspicious: bool = False
+    """Whether `caveat` reports something that may turn out to be a violation."""
+    line: tuple[str, str] | None = None
+    """A label and a text that replace the counts of requests, in a run without clients."""
 
 
-def _token(state: CandidateState) -> int | None:
-    """Returns the fencing token of a candidate's leadership, or None if it has none."""
-    return state.leadership.token if state.leadership else None
+class ElectionStatus:
+    """Words what a live view says about leaders. This base class is for servers that elect one of themselves."""
+
+    role_width = 9
+    """The width of the terminal's column of roles."""
+
+    def __init__(self, status: RunStatus) -> None:
+        self.status = status
+
+    def row(self, server: ServerStatus) -> ServerStatus:
+        """Returns a host's row, given what the host itself has reported."""
+        return server
+
+    def feed(self, op: Op) -> None:
+        """Sees each op after the timeline has, and may call `RunStatus.log`."""
+
+    def announce(self, op: Op, leadership: Leadership, in_epoch: str) -> None:
+        """Logs that a server became the leader of any group. `in_epoch` is a suffix such as " in term 3"."""
+        if leadership.group == self.status.timeline.group:
+            self.status.log(op, "leader", f"{leadership.host} becomes leader{in_epoch}")
+
+    def summary(self) -> LeaderSummary:
+        """Returns who leads now, and how many have led."""
+        status, words = self.status, self.status.words
+        leaders = [status.leader] if status.leader else []
+        return LeaderSummary(
+            "leader", leaders, words.epoch, len(status.epochs), words.epoch.capitalize(), words.leader.capitalize()
+        )
+
+
+class _DeclaresStatus(Protocol):
+    @property
+    def status(self) -> Loader[type[ElectionStatus]] | None: ...
+
+
+_REPORT: ExtensionPoint[_DeclaresStatus] = ExtensionPoint("report")
 
 
 class RunStatus:
@@ -114,11 +161,9 @@ class RunStatus:
         self.fault_types: Counter[str] = Counter()
         """The number of verified faults of each fault type."""
         self.clients: dict[str, Counter[str]] = {}
-        """For each operation, and for each of the user's applications, the number of its ops of each type."""
+        """For each operation, and for each service with requests of its own, the number of its ops of each type."""
         self.epochs: set[int] = set()
-        self._overlaps = 0
-        self._overlapped: dict[str, int] = {}
-        """By candidate: the start of its latest leadership that counts among the overlaps."""
+        self.election = ElectionStatus(self)
         self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
         self.duration_s: float | None = None
         """The expected length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
@@ -160,15 +205,13 @@ class RunStatus:
 
     @property
     def servers(self) -> dict[str, ServerStatus]:
-        """The current status of each host, by name: candidates first, then servers, then supporting services."""
+        """The current status of each host, by name: contenders first, then servers, then supporting services."""
         servers = {}
         ensemble = self.timeline.run.ensemble if self.timeline.run else {}
-        for host, entry in sorted(ensemble.items(), key=lambda item: item[1].role != "candidate"):
+        for host, entry in sorted(ensemble.items(), key=lambda item: item[0] not in self.timeline.contenders.hosts):
             system = "" if entry.system == host else entry.system
             server = ServerStatus(host, entry.sid, entry.role == "observer", system, epoch_name=self.words.epoch)
-            if entry.role == "candidate":
-                server = self._as_candidate(server)
-            elif (state := self.timeline.state_at(host, self.now)) is not None:
+            if (state := self.timeline.state_at(host, self.now)) is not None:
                 server = server._replace(
                     kind=state_kind(state),
                     role=self.role_name(state.role),
@@ -176,7 +219,7 @@ class RunStatus:
                     epoch=state.epoch,
                     leader=state.leader,
                 )
-                server = self._as_store(server) if self.timeline.lease else server
+            server = self.election.row(server)
             if self.timeline.shows_membership:
                 server = server._replace(member=self.timeline.membership_history.statuses[host][-1].status)
             servers[host] = server
@@ -189,44 +232,10 @@ class RunStatus:
         role, name = "coordinator" if host in run.coordinators else "service", run.services[host].name
         return ServerStatus(host, run.sid(host), False, "" if name == host else name, state_kind(state), role)
 
-    def _as_candidate(self, server: ServerStatus) -> ServerStatus:
-        """Returns `server` with its current state as a lease candidate, and its fencing token as the epoch."""
-        states = self.timeline.candidate_states(server.host, self.now)
-        if not states:
-            return server
-        state = states[-1]
-        return server._replace(
-            kind=_CANDIDATE_KINDS[state.doing], role=state.doing, epoch=_token(state), epoch_name="token"
-        )
-
-    def _as_store(self, server: ServerStatus) -> ServerStatus:
-        """Returns `server` relabeled as a server of the lock service."""
-        if len(self.timeline.voters) > 1:
-            return server._replace(role=f"store, {server.role.lower()}", phase="")
-        # A lock service with a single server has no election of its own, so it is never shown as a leader.
-        kind = server.kind if server.kind in ("", "down") else "following"
-        return server._replace(kind=kind, role="store", phase="", epoch=None, leader=None)
-
-    @property
-    def working(self) -> list[str]:
-        """The candidates that are working as leader now."""
-        return [host for host, server in self.servers.items() if server.role == "working"]
-
-    @property
-    def overlaps(self) -> int:
-        """The number of leaderships that continued after a newer one began. They are not checked until the run ends."""
-        return max(self._overlaps, len(self.working) - 1)
-
-    @property
-    def overlaps_text(self) -> str:
-        """The text shown instead of the violations so far in a lease run, whose guarantees are checked at the end."""
-        count = self.overlaps
-        return f"{plural(count, 'leader overlap')} seen (checked at the end)" if count else "no leader overlaps seen"
-
     @property
     def has_phases(self) -> bool:
         """Whether the view should have a column for ZooKeeper's protocol phases."""
-        return self.words.zab and self.timeline.lease is None
+        return self.words.zab and not self.timeline.contenders.hosts
 
     @property
     def leader(self) -> str | None:
@@ -260,9 +269,8 @@ class RunStatus:
     def intervals(self, host: str, since: int, until: int) -> Iterator[Interval]:
         """Yields the periods between `since` and `until` (run time in ns) in which a host kept one state and epoch."""
         states = [(state.time, state_kind(state), state.epoch) for state in self.timeline.lanes[host]]
-        if host in self.timeline.candidates:
-            doings = self.timeline.candidate_states(host, self.now)
-            states = [(state.time, state.doing, _token(state)) for state in doings]
+        if host in self.timeline.contenders.hosts:
+            states = [(one.time, one.label, one.epoch) for one in self.timeline.contenders.states(host, self.now)]
         starts = [next(same) for _, same in groupby(states, lambda state: state[1:])]
         for (time, kind, epoch), end in zip(starts, [*(state[0] for state in starts[1:]), until], strict=False):
             if max(time, since) < min(end, until):
@@ -271,70 +279,47 @@ class RunStatus:
     def feed(self, op: Op) -> None:
         """Updates the status, the counts and the event log with the next op of the history."""
         if isinstance(op.process, int):
-            name = f"{op.via} requests" if op.f in OF_APPLICATIONS else op.f
+            is_to_service = op.via and op.f not in BUILT_IN and not is_custom(op)
+            name = f"{op.via} requests" if is_to_service else op.f
             self.clients.setdefault(name, Counter())[op.type] += 1
         had_run = self.timeline.run is not None
         for event in self.timeline.feed(op):
             self._record(op, event)
+        self.election.feed(op)
         if not had_run and (run := self.timeline.run) is not None:
             self.name, self.system, self.seed = run.name, run.system, "" if run.seed is None else str(run.seed)
             self.bug = str(op.value.get("bug") or "")
+            for declared in _REPORT.of(run.plugins):
+                if declared.status and self.timeline.contenders.hosts:
+                    self.election = declared.status()(self)
         elif op.f == "healed":
-            self._log(op, "server", f"{op.process} undid its faults automatically")
+            self.log(op, "server", f"{op.process} undid its faults automatically")
         elif op.f == "end" and self.ended:
-            self._log(op, "run", f"the run ended early: {self.end_reason}" if self.end_reason else "the run ended")
+            self.log(op, "run", f"the run ended early: {self.end_reason}" if self.end_reason else "the run ended")
 
     def _record(self, op: Op, event: Event) -> None:
         """Updates the counts and the event log for one timeline event that `op` caused."""
         match event:
             case PhaseStart():
-                self._log(op, "phase", self.phase_text)
+                self.log(op, "phase", self.phase_text)
             case ServerTransition(host=host, role="down"):
-                self._log(op, "server", f"{host} is down")
-            case WorkReported(host):
-                self.timeline.lease_leaderships.forget(self.now - WINDOW_NS)
-                self._record_work(op, self.timeline.lease_leaderships.of(host)[-1])
+                self.log(op, "server", f"{host} is down")
             case ServerTransition(established=True, epoch=int(epoch), group=self.timeline.group):
                 self.epochs.add(epoch)
-            case LeadershipStart(leadership) if self.timeline.lease or leadership.group == self.timeline.group:
-                self._record_leader(op, leadership)
+            case LeadershipStart(leadership):
+                in_epoch = "" if leadership.epoch is None else f" in {self.words.epoch} {leadership.epoch}"
+                self.election.announce(op, leadership, in_epoch)
             case LeadershipEnd(leadership, state) if leadership.group == self.timeline.group:
                 if state.is_report and not state.established:
-                    self._log(
+                    self.log(
                         op,
                         "leader",
                         f"{leadership.host} is no longer leader: {state.reason or self.role_name(state.role)}",
                     )
             case StatusChange(host=host, status=status):
-                self._log(op, "server", f"{host} is {'a ' if status in ('spare', 'learner', 'voter') else ''}{status}")
+                self.log(op, "server", f"{host} is {'a ' if status in ('spare', 'learner', 'voter') else ''}{status}")
             case FaultStep():
                 self._record_fault(op, event)
-
-    def _record_leader(self, op: Op, leadership: Leadership) -> None:
-        """Logs that a host became the leader of the cluster, or of the lock service in a lease run."""
-        in_epoch = "" if leadership.epoch is None else f" in {self.words.epoch} {leadership.epoch}"
-        if not self.timeline.lease:
-            self._log(op, "leader", f"{leadership.host} becomes leader{in_epoch}")
-        elif len(self.timeline.voters) > 1:
-            self._log(op, "server", f"{leadership.host} becomes leader of the lock service{in_epoch}")
-        else:
-            self._log(op, "server", f"{leadership.host} is running the lock service")
-
-    def _record_work(self, op: Op, leadership: LeaseLeadership) -> None:
-        """Logs that a candidate started to work as leader, or counts an overlap if it kept working after a failover.
-
-        Work reports are merged into spans, so an overlap only becomes visible with the old leader's next op.
-        """
-        if leadership.spans[0].op == op.index:
-            token = "" if leadership.token is None else f" with fencing token {leadership.token}"
-            self._log(op, "leader", f"{leadership.host} starts working as leader{token}")
-            return
-        newer = (other for other in self.timeline.lease_leaderships.all if other.host != leadership.host)
-        rival = next((other for other in newer if leadership.since < other.since < op.time - SILENCE_NS), None)
-        if rival is not None and self._overlapped.get(leadership.host) != leadership.since:
-            self._overlapped[leadership.host] = leadership.since
-            self._overlaps += 1
-            self._log(op, "leader", f"{leadership.host} was still working as leader after {rival.host} took over")
 
     def _record_fault(self, op: Op, event: FaultStep) -> None:
         """Adds a fault's start, end or failure to the event log, and updates the counts of verified faults.
@@ -358,8 +343,8 @@ class RunStatus:
             ("stop", "info"): f"may still be active: {error}",
         }
         if text := texts.get((event.step, event.type)):
-            self._log(op, "fault", f"{fault.label} {text}")
+            self.log(op, "fault", f"{fault.label} {text}")
 
-    def _log(self, op: Op, kind: str, text: str) -> None:
+    def log(self, op: Op, kind: str, text: str) -> None:
         """Appends an entry to the event log at the op's time, truncating long text."""
         self.events.append(LogEntry(op.time, kind, text[:TEXT_MAX]))

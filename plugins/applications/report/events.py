@@ -22,6 +22,7 @@ from onethrone.plugins.applications.checker.ops import (
     APPLICATION_WRITE,
     OF_APPLICATIONS,
 )
+from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 
 LATE_LOG_NS = 60_000_000_000
@@ -84,4 +85,6 @@ SOURCE = EventSource(
         APPLICATION_READ: lambda op, timeline: describe_request(op, "a request"),
         APPLICATION_LIST: lambda op, timeline: describe_request(op, "the request for its list of values"),
     },
+    names=lambda timeline: applications_of(timeline.run) if timeline.run else (),
+    rank=70,
 )

@@ -33,7 +33,6 @@ from onethrone.plugins.incidents.importer.history import PlacedPart, Span
 from onethrone.plugins.incidents.importer.parts import LogSplitter
 from onethrone.plugins.incidents.importer.servers import IncidentCluster
 from onethrone.plugins.incidents.importer.sources import SourceLog, Sources, open_sources
-from onethrone.plugins.incidents.report.hooks import INCIDENTS
 
 LENGTH_MAX_NS = 10 * 365 * DAY_NS
 PEEKED_LINES = 20_000
@@ -100,7 +99,7 @@ def _check_history(folder: RunFolder) -> Verdict:
         summary = summarize.summarize_history(folder.path)
         summary_file.write(folder.path, summary)
         guess.write(folder.path, summary)
-    report_run(folder.path, verdict, INCIDENTS)
+    report_run(folder.path, verdict)
     return verdict
 
 

@@ -5,5 +5,5 @@ terminal_text   the output for a terminal
 markdown        the output as Markdown
 page_data       the data for the charts in the HTML report
 comparison      compares the leader changes of a run with those of the incident
-hooks           connects all of these to `harness.report`
+page            connects all of these to `harness.report`
 """

@@ -30,7 +30,6 @@ from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.report.changes.record import Cause, LeaderChange
 from onethrone.harness.report.elections.leader_changes import leader_changes
 from onethrone.harness.report.formatting import duration, visible
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.plugins.incidents.analysis import summary_file
 from onethrone.plugins.incidents.analysis.summary_file import Incident, LeaderGap
@@ -115,7 +114,7 @@ def compare_run_folder(folder: Path, words: Vocabulary) -> SequenceComparison | 
     incident = summary_file.read(folder)
     if incident is None:
         return None
-    changes = leader_changes(read(folder), NO_INCIDENTS)  # the run itself was made on hosts, not imported
+    changes = leader_changes(read(folder))
     return compare(incident, changes, words, Timeline.of(read(folder)).faults.values())
 
 

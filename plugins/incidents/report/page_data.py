@@ -5,10 +5,9 @@ It replaces the checker's time breakdown, which needs known faults.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
-from onethrone.checker.history import Op
 from onethrone.harness.report.chart.drawing import leader_row
 from onethrone.harness.report.formatting import US
 from onethrone.harness.results.timeline.timeline import Timeline
@@ -26,11 +25,6 @@ def shown_ops(view: IncidentView, count: int) -> range:
     middle = next((line.op for line in view.explanation.lines if line.op is not None), 0)
     first = max(0, min(middle - OPS_MAX // 2, count - OPS_MAX))
     return range(first, first + OPS_MAX)
-
-
-def within(ops: Iterable[Op], indexes: range, proofs: set[int]) -> Iterator[Op]:
-    """Yields the ops whose index is in `indexes` or `proofs`, and all ops of the controller."""
-    return (op for op in ops if op.index in indexes or op.index in proofs or op.process == "controller")
 
 
 def run_data(view: IncidentView, imported: Imported, timeline: Timeline, is_truncated: bool) -> dict[str, Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from itertools import groupby
 from operator import itemgetter
 from typing import Any
@@ -10,6 +9,7 @@ from typing import Any
 from onethrone.checker.history import Op
 from onethrone.harness.report.formatting import US, visible
 from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.kubernetes.report.tracker import kubelet_ops
 
 _READY = ("check-passes", "pod is ready")
 _NOT_READY = ("check-fails", "pod is not ready")
@@ -20,25 +20,25 @@ EVENTS_MAX = 6
 """How many events the tooltip of one period lists."""
 
 
-def pod_data(timeline: Timeline, lane_of: Mapping[str, int]) -> dict[str, Any]:
+def pod_data(timeline: Timeline) -> dict[str, Any]:
     """Returns the key `health` with a list of periods for each lane, or {} if the run was not on Kubernetes."""
-    if not timeline.kubelet:
+    if not kubelet_ops(timeline):
         return {}
-    lanes = [[op for op in timeline.kubelet if op.value.host == host] for host in lane_of]
+    lanes = [[op for op in kubelet_ops(timeline) if op.value.host == host] for host in timeline.lanes]
     return {"health": [_periods(ops, timeline.now) for ops in lanes], "pods": True}
 
 
-def pod_notes(timeline: Timeline) -> list[dict[str, Any]]:
+def pod_notes(timeline: Timeline) -> list[tuple[int, str]]:
     """Returns a mark for the timeline's row of notes for each kill by a probe, and each exit that no fault caused."""
     notes = []
-    for op in timeline.kubelet:
+    for op in kubelet_ops(timeline):
         value = op.value
         if value.event == "killing" and value.probe:
-            notes.append({"t": op.time // US, "text": visible(f"{value.probe.name} probe kills {value.host}")})
+            notes.append((op.time // US, f"{value.probe.name} probe kills {value.host}"))
         elif value.event == "exited" and not value.exit.asked and (value.exit.is_failure or value.reason):
-            notes.append({"t": op.time // US, "text": visible(f"{value.host} {value.reason or value.exit.describe()}")})
+            notes.append((op.time // US, f"{value.host} {value.reason or value.exit.describe()}"))
     # Only the first exit of a crash loop is marked, or there would be no room for any text.
-    return [next(repeats) for _, repeats in groupby(notes, key=itemgetter("text"))]
+    return [next(repeats) for _, repeats in groupby(notes, key=itemgetter(1))]
 
 
 def _periods(ops: list[Op], end: int) -> list[dict[str, Any]]:

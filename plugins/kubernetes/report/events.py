@@ -10,11 +10,12 @@ from onethrone.harness.report.events.roles import describe_exit
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.kubernetes.checker.kubelet_op import TEMPORARY_VOLUMES, KubeletOp
+from onethrone.plugins.kubernetes.report.tracker import kubelet_ops
 
 
 def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
     """Yields an event for each `kubelet` op."""
-    for op in timeline.kubelet:
+    for op in kubelet_ops(timeline):
         is_major = op.value.event in ("killing", "replaced")
         yield RunEvent(op.time, _clause(op.value), "pod event", (op.value.host,), (op.index,), is_major=is_major)
 
@@ -35,4 +36,4 @@ def _clause(value: KubeletOp) -> str:
     return f"{value.host} gets a new pod, {data}{dns}"
 
 
-SOURCE = EventSource(events)
+SOURCE = EventSource(events, rank=90)

@@ -20,12 +20,13 @@ from onethrone.harness.report.events.interface import EventSource, RunEvent
 from onethrone.harness.report.formatting import as_dict, duration
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.leases.timeline import LeaseLeadership
+from onethrone.plugins.leases.tracker import leaderships_in
 
 
 def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
     """Yields an event for the start and for the end of each period of uninterrupted work."""
-    for host in timeline.candidates:
-        leaderships = timeline.lease_leaderships.of(host)
+    for host in timeline.contenders.hosts:
+        leaderships = leaderships_in(timeline).of(host)
         starts = sorted(span.since for leadership in leaderships for span in leadership.spans)
         for leadership in leaderships:
             yield from _work(leadership, starts, timeline)
@@ -34,10 +35,10 @@ def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
 
 def _work_while_down(host: str, timeline: Timeline) -> Iterator[RunEvent]:
     """Yields an event for each time that work was reported for a candidate well after its process had ended."""
-    spans = [span for leadership in timeline.lease_leaderships.of(host) for span in leadership.spans]
+    spans = [span for leadership in leaderships_in(timeline).of(host) for span in leadership.spans]
     working, states = Intervals((span.since, span.until + 1) for span in spans), timeline.transitions[host]
     for state, following in zip_longest(states, states[1:]):
-        time = working.first_from(state.time + timeline.lease_leaderships.silence_ns(host))
+        time = working.first_from(state.time + leaderships_in(timeline).silence_ns(host))
         if state.role == "down" and time < (following.time if following else timeline.now):
             yield RunEvent(
                 time, f"{host} is down, but its work as leader goes on", "role change", (host,), is_major=True
@@ -47,7 +48,7 @@ def _work_while_down(host: str, timeline: Timeline) -> Iterator[RunEvent]:
 def _work(leadership: LeaseLeadership, starts: list[int], timeline: Timeline) -> Iterator[RunEvent]:
     """Yields the events of one leadership. `starts` has the start of each period of work of its candidate."""
     host, token = leadership.host, _with_token(leadership.token)
-    silence_ns = timeline.lease_leaderships.silence_ns(host)
+    silence_ns = leaderships_in(timeline).silence_ns(host)
     run_ends_at = min(timeline.shutdown, timeline.now) - silence_ns
 
     def change(time: int, op: int, text: str, role: str) -> RunEvent:
@@ -87,4 +88,4 @@ _PREDICATES = {
     "want": "starts competing for the lease",
 }
 
-SOURCE = EventSource(events, clauses=dict.fromkeys(_PREDICATES, _clause))
+SOURCE = EventSource(events, clauses=dict.fromkeys(_PREDICATES, _clause), rank=60)

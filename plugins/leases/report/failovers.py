@@ -24,18 +24,23 @@ All times are in nanoseconds since the run began.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
 
+from onethrone.checker.history import Op
 from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.model.schema import RunOp
 from onethrone.harness.report.changes.record import Cause, LeaderChange
+from onethrone.harness.report.elections.leader_changes import changes_by_group
 from onethrone.harness.report.fault_index import FaultIndex, Impact, is_graceful
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.nemesis.fault_types.to_clients import SlowStore
 from onethrone.nemesis.faults import is_refusal
-from onethrone.plugins.leases.checker.run_part import servers_used_by
+from onethrone.plugins.leases.checker.run_part import lease_terms, servers_used_by
 from onethrone.plugins.leases.timeline import LeaseLeadership
+from onethrone.plugins.leases.tracker import leaderships_in, lease_in
 
 RENEWAL_SHARE = 0.6
 """The minimum fraction of a lease that remains when a fault begins. Clients renew about 3 times a lease."""
@@ -109,11 +114,16 @@ class LeaseFailover(LeaderChange, kw_only=True):
     blame: Blame
 
 
+def find_changes(run: RunOp, ops: Sequence[Op]) -> list[LeaderChange] | None:
+    """Returns the leader changes in a history, or None if the run has no lease."""
+    return changes_by_group(ops, lambda timeline, _: lease_changes(timeline)) if lease_terms(run) else None
+
+
 def lease_changes(timeline: Timeline) -> list[LeaderChange]:
     """Returns the leader changes of a run with a lease: the first grant, and then the failovers."""
     firsts = [
         LeaderChange(first.since, first.since, None, first.host, first.token, first.spans[0].op, cause="start")
-        for first in timeline.lease_leaderships.all[:1]
+        for first in leaderships_in(timeline).all[:1]
     ]
     return [*firsts, *lease_failovers_of(timeline)]
 
@@ -123,7 +133,7 @@ def lease_failovers_of(timeline: Timeline) -> list[LeaseFailover]:
     disruptions = Disruptions(timeline)
     failovers, lasting = [], None
     for previous, new in pairwise(
-        leadership for leadership in timeline.lease_leaderships.all if leadership.since < timeline.shutdown
+        leadership for leadership in leaderships_in(timeline).all if leadership.since < timeline.shutdown
     ):
         if lasting is None or previous.until >= lasting.until:
             lasting = previous
@@ -158,8 +168,8 @@ def overlapping(timeline: Timeline, overlap: ViolationRecord) -> list[LeaseLeade
     """
     since, until = overlap.since or 0, overlap.until or 0
     leaderships = (
-        timeline.lease_leaderships.during(host, since, until)
-        or timeline.lease_leaderships.during(host, since - SLACK_NS, until)
+        leaderships_in(timeline).during(host, since, until)
+        or leaderships_in(timeline).during(host, since - SLACK_NS, until)
         for host in overlap.servers
     )
     return sorted(filter(None, leaderships), key=lambda leadership: leadership.since)
@@ -167,7 +177,8 @@ def overlapping(timeline: Timeline, overlap: ViolationRecord) -> list[LeaseLeade
 
 def began_together(timeline: Timeline, old: LeaseLeadership, new: LeaseLeadership) -> bool:
     """Returns True if `new` began within half a lease of `old`, too soon for the old lease to have expired."""
-    return timeline.lease is not None and 2 * (new.since - old.since) < timeline.lease.duration_ns
+    lease = lease_in(timeline)
+    return lease is not None and 2 * (new.since - old.since) < lease.duration_ns
 
 
 class Disruptions:
@@ -177,8 +188,9 @@ class Disruptions:
         self._timeline = timeline
         self._faults = faults or FaultIndex(timeline)
         self._stores = timeline.voters
-        self.lease_ns = timeline.lease.duration_ns if timeline.lease else 0
-        self._failover_deadline_ns = timeline.lease.failover_deadline_ns if timeline.lease else 0
+        lease = lease_in(timeline)
+        self.lease_ns = lease.duration_ns if lease else 0
+        self._failover_deadline_ns = lease.failover_deadline_ns if lease else 0
 
     def of(self, host: str, since: int, until: int) -> list[Disruption]:
         """Returns the candidate's disruptions that overlap `since` to `until`, in order of their start."""
@@ -202,7 +214,7 @@ class Disruptions:
             effects: The effects that the checker holds responsible, if any. Disruptions with these effects take
                 priority.
         """
-        last = min(time, leadership.until + self._timeline.lease_leaderships.silence_ns(leadership.host))
+        last = min(time, leadership.until + leaderships_in(self._timeline).silence_ns(leadership.host))
         since = max(leadership.since, self._horizon(last, time, rival))
         disruptions = [
             disruption for disruption in self.of(leadership.host, since, last) if disruption.until > leadership.since
@@ -281,7 +293,7 @@ class Disruptions:
         """Returns the hosts that a candidate needs: its lock servers, or else the other candidates."""
         run = self._timeline.run
         uses = servers_used_by(run, host) if run and host in run.ensemble else None
-        return uses or self._stores or [other for other in self._timeline.candidates if other != host]
+        return uses or self._stores or [other for other in self._timeline.contenders.hosts if other != host]
 
     def _works(self, impact: Impact, store: str) -> bool:
         """Returns True if the lock server `store` runs and reaches a quorum, considering only this fault.

@@ -33,6 +33,7 @@ from onethrone.plugins.leases.report.failovers import (
     lease_failovers_of,
     overlapping,
 )
+from onethrone.plugins.leases.tracker import leaderships_in, lease_in
 
 _LABELS = {"crashed": "exited", "unknown": "no fault"}
 """Cause labels that differ for leases. A careful candidate exits on purpose, and may yield without a fault."""
@@ -61,17 +62,18 @@ def lease_view(
 
     `findings` are in the order in which the report numbers them, and `noted` are those without a number.
     """
-    if timeline.lease is None:
+    lease = lease_in(timeline)
+    if lease is None:
         return None
     overlaps: list[_Overlap] = [(number, one) for number, one in enumerate(findings, 1) if one.code == "overlap"]
     overlaps += [(None, one) for one in noted if one.code == "overlap" and one.level != "unproven"]
     failovers = lease_failovers_of(timeline)
-    gaps = timeline.lease_leaderships.gaps(table, min(timeline.shutdown, timeline.now))
+    gaps = leaderships_in(timeline).gaps(table, min(timeline.shutdown, timeline.now))
     leaderless = Intervals(gaps)
     rows = [_row(timeline, failover, overlaps, leaderless) for failover in failovers]
     return LeaseView(
-        timeline.lease,
-        _setup(timeline, timeline.lease),
+        lease,
+        _setup(timeline, lease),
         _table(timeline, rows),
         _longest_outage(gaps),
         _data(timeline, gaps, overlaps),
@@ -89,7 +91,7 @@ def _longest_outage(gaps: Sequence[tuple[int, int]]) -> ViolationRecord | None:
 
 def _data(timeline: Timeline, gaps: Sequence[tuple[int, int]], overlaps: Sequence[_Overlap]) -> dict[str, Any]:
     """Returns the timeline data of a lease: periods of work, gaps without a leader, fencing tokens and overlaps."""
-    hosts, leaderships = list(timeline.transitions), timeline.lease_leaderships
+    hosts, leaderships = list(timeline.transitions), leaderships_in(timeline)
     number_of = {id(leadership): number for number, leadership in enumerate(leaderships.all)}
     spans = leaderships.spans()
     bars = [(number_of[id(own)], hosts.index(own.host), span.since, span.until) for span, own in spans]
@@ -118,7 +120,7 @@ def _overlap_data(timeline: Timeline, overlap: ViolationRecord) -> dict[str, Any
 
 def _setup(timeline: Timeline, lease: LeaseTerms) -> str:
     """Describes the test setup, such as "3 candidates, 15 s lease in kubernetes"."""
-    candidates, stores = plural(len(timeline.candidates), "candidate"), len(timeline.voters)
+    candidates, stores = plural(len(timeline.contenders.hosts), "candidate"), len(timeline.voters)
     if not stores:
         return f"{candidates}, no lock service"
     servers = f" on {stores} servers" if stores > 1 else ""
@@ -136,7 +138,7 @@ def _table(timeline: Timeline, rows: list[ChangeRow]) -> ChangeTable:
     if labels := [_LABELS.get(row.change.cause, CAUSES[row.change.cause].label) for row in rows]:
         lead = f"The leader changed {summarize_causes(labels)}."
     else:
-        lead = "The leader never changed." if timeline.lease_leaderships.all else "No candidate ever worked as leader."
+        lead = "The leader never changed." if leaderships_in(timeline).all else "No candidate ever worked as leader."
     headings = ["Why the old holder lost the lease", "Time since the fault", "Gap or overlap", "New holder"]
     return ChangeTable(
         "Leader changes", "leader change", [lead], headings, most_important(rows, _importance, ROWS_MAX), len(rows)

@@ -31,7 +31,7 @@ def test_a_group_that_violates_a_guarantee_is_named_and_the_others_are_not(tmp_p
     assert "(group s7)" in verdict.summary
     assert [group for group, about in verdict.groups.items() if about.violated] == ["s7"]
     page = build(tmp_path / "history.jsonl", verdict)
-    assert (page["groups"][0]["name"], len(page["groups"])) == ("group s7", 12)
+    assert (page.groups[0]["name"], len(page.groups)) == ("group s7", 12)
 
 
 def test_only_the_members_of_a_group_make_its_quorums(tmp_path: Path) -> None:

@@ -11,7 +11,6 @@ import pytest
 from onethrone import load
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.commands import main
-from onethrone.harness.report.incident_hooks import NO_INCIDENTS
 from onethrone.harness.report.outputs.ci_files import CiFiles
 from tests.support.paths import HISTORIES
 from tests.support.simulations import short_run
@@ -69,7 +68,7 @@ def test_an_inconclusive_run_is_an_error() -> None:
 
 
 def test_a_clean_history_does_not_pass_if_the_harness_failed() -> None:
-    CiFiles(JUNIT, SUMMARY).write_run(GOOD, check(GOOD), NO_INCIDENTS, "n1 is still isolated \x00 <b>\n# @all")
+    CiFiles(JUNIT, SUMMARY).write_run(GOOD, check(GOOD), "n1 is still isolated \x00 <b>\n# @all")
     assert outcomes()[VERDICT] == "error"
     assert [line for line in SUMMARY.read_text().splitlines() if line.startswith("#")][-1].endswith(": inconclusive")
 

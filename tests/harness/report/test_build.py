@@ -25,6 +25,7 @@ from onethrone.harness.report.changes.table import ROWS_MAX
 from onethrone.harness.report.chart import history_lines, messages
 from onethrone.harness.report.columns import column
 from onethrone.harness.report.outputs.page import render, write_report
+from onethrone.harness.report.view import RunView
 from onethrone.harness.report.violations import FORMULA_0_1
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import FaultSpec
@@ -38,11 +39,11 @@ HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))  # not the malform
 PASSED = verdict_with()
 
 
-def lane(view: dict[str, Any], host: int, field: str) -> list[int]:
-    return expand(view["data"]["lanes"][host][field])
+def lane(view: RunView, host: int, field: str) -> list[int]:
+    return expand(view.data["lanes"][host][field])
 
 
-def view_of(builder: ReportHistoryBuilder, tmp_path: Path, verdict: Verdict = PASSED) -> dict[str, Any]:
+def view_of(builder: ReportHistoryBuilder, tmp_path: Path, verdict: Verdict = PASSED) -> RunView:
     return build(builder.write(tmp_path / "history.jsonl"), verdict)
 
 
@@ -61,13 +62,13 @@ def test_every_reported_state_is_in_the_lanes_and_every_established_leader_has_a
     ops = [op for op in read(path) if op.f == "state"]
     view = build(path, PASSED)
     drawn = {
-        (view["data"]["hosts"][h]["name"], index)
-        for h in range(len(view["hosts"]))
+        (view.data["hosts"][h]["name"], index)
+        for h in range(len(view.hosts))
         for index, state in zip(lane(view, h, "i"), lane(view, h, "s"), strict=True)
         if state >= 2
     }
     assert drawn == {(op.process, op.index) for op in ops}
-    leaders = {(row.leader, row.change.epoch) for row in view["changes"].rows if row.change.epoch is not None}
+    leaders = {(row.leader, row.change.epoch) for row in view.changes.rows if row.change.epoch is not None}
     established = [op for op in ops if op.value["role"] == "LEADING" and op.value.get("established")]
     assert leaders == {(op.process, op.value["epoch"]) for op in established if "epoch" in op.value}
     assert len(render(view, "onethrone check x")) > 10_000
@@ -78,15 +79,15 @@ def test_the_timeline_has_the_times_without_a_leader_of_the_verdict(tmp_path: Pa
     history = a_minute(two_leaders=two_leaders).write(tmp_path / "history.jsonl")
     verdict = check(history)
     view = build(history, verdict)
-    longest_us = max(until - since for since, until in view["data"]["outages"])
+    longest_us = max(until - since for since, until in view.data["outages"])
     assert longest_us / 1e6 == pytest.approx(verdict.longest.leaderless_s, abs=0.001)
-    assert view["data"]["outages"][0][0] > 0  # the time before the first start is ours
+    assert view.data["outages"][0][0] > 0  # the time before the first start is ours
 
 
 def test_two_leaders_of_one_epoch_are_marked_and_two_of_different_epochs_are_not(tmp_path: Path) -> None:
-    wrong = view_of(a_minute(two_leaders=True), tmp_path)["changes"].rows
+    wrong = view_of(a_minute(two_leaders=True), tmp_path).changes.rows
     assert [(row.change.epoch, row.leader) for row in wrong if row.alarm] == [(1, "n5"), (1, "n4")]
-    assert not any(row.alarm for row in view_of(a_minute(), tmp_path)["changes"].rows)
+    assert not any(row.alarm for row in view_of(a_minute(), tmp_path).changes.rows)
 
 
 def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_reports_again(tmp_path: Path) -> None:
@@ -99,7 +100,7 @@ def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_report
     view = view_of(builder, tmp_path)
     states = list(zip(lane(view, 2, "t"), lane(view, 2, "s"), strict=True))
     assert (5_021_000, 0) in states  # verified 21 ms after it was asked for
-    assert view["changes"].rows[-1].change.since == 5 * S + 21 * MS
+    assert view.changes.rows[-1].change.since == 5 * S + 21 * MS
 
 
 def test_a_server_that_reported_its_end_is_not_taken_down_a_second_time(tmp_path: Path) -> None:
@@ -111,11 +112,11 @@ def test_a_server_that_reported_its_end_is_not_taken_down_a_second_time(tmp_path
 
 def test_a_fault_that_did_not_happen_is_listed_and_not_drawn(tmp_path: Path) -> None:
     view = view_of(a_minute(), tmp_path)
-    refused = next(f for f in view["faults"]["rows"] if f["type"] == "delay")
+    refused = next(f for f in view.faults["rows"] if f["type"] == "delay")
     assert refused["outcome"] == "failed"
     assert "Operation not permitted" in refused["error"]
-    assert "delay" not in {f["type"] for f in view["data"]["faults"]}
-    assert (view["faults"]["verified"], view["faults"]["failed"], view["faults"]["all"]) == (7, 1, 8)
+    assert "delay" not in {f["type"] for f in view.data["faults"]}
+    assert (view.faults["verified"], view.faults["failed"], view.faults["all"]) == (7, 1, 8)
 
 
 def test_a_fault_that_is_never_undone_lasts_to_the_end_and_one_never_answered_is_unknown(tmp_path: Path) -> None:
@@ -124,8 +125,8 @@ def test_a_fault_that_is_never_undone_lasts_to_the_end_and_one_never_answered_is
     builder.op(1 * S, "nemesis", "invoke", "pause", value)
     builder.end(9 * S)
     view = view_of(builder, tmp_path)
-    assert view["faults"]["rows"][0]["outcome"] == "unknown"
-    assert view["data"]["faults"][0]["t"][3] == view["data"]["end"]
+    assert view.faults["rows"][0]["outcome"] == "unknown"
+    assert view.data["faults"][0]["t"][3] == view.data["end"]
 
 
 def test_packets_that_a_fault_of_links_hit_are_added_up_and_a_partition_that_hit_none_has_a_note(
@@ -141,7 +142,7 @@ def test_packets_that_a_fault_of_links_hit_are_added_up_and_a_partition_that_hit
         builder.op((2 * number + 2) * S, "nemesis", "ok", "partition", value | {"step": "stop", "evidence": evidence})
     builder.end(9 * S)
     path = tmp_path / "history.jsonl"
-    assert [row["packets"] for row in view_of(builder, tmp_path)["faults"]["rows"]] == [12, 0]
+    assert [row["packets"] for row in view_of(builder, tmp_path).faults["rows"]] == [12, 0]
     page = write_report(path, PASSED, tmp_path / "report.html", "onethrone run")
     assert page.read_text().count("dropped no packets") == 1
 
@@ -186,16 +187,16 @@ def _product(term: str) -> int:
 @pytest.mark.slow
 def test_long_tables_keep_the_rows_that_matter_and_say_how_many_there_are(tmp_path: Path) -> None:
     view = view_of(an_hour(10_000), tmp_path)
-    assert len(view["changes"].rows) == ROWS_MAX < view["changes"].total
+    assert len(view.changes.rows) == ROWS_MAX < view.changes.total
     assert "The timeline shows all of them." in render(view, "x")
-    assert len(view["data"]["leaderships"]["e"]) == view["changes"].total
+    assert len(view.data["leaderships"]["e"]) == view.changes.total
 
 
 # ---- what led there, connectivity, elections, messages, lines ------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
-def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> RunView:
     """The view of a run in which a majority goes on following a leader that is paused."""
     folder = tmp_path_factory.mktemp("run")
     faults = (FaultSpec("f1", "stop", 2.0, 27.5, "follower"), FaultSpec("f2", "pause", 3.0, 26.0, "leader"))
@@ -257,15 +258,15 @@ def test_violated_safety_is_shown_before_violated_liveness_whichever_came_first(
         ViolationRecord("unique-leader", "m", [0], [], [], 20 * S),
     )
     view = view_of(a_minute(), tmp_path, verdict_with(earlier, later))
-    assert [card.guarantee for card in view["violated"]] == ["unique-leader", "convergence"]
-    assert [(v["n"], v["guarantee"]) for v in view["data"]["violations"]] == [(1, "unique-leader"), (2, "convergence")]
+    assert [card.guarantee for card in view.violated] == ["unique-leader", "convergence"]
+    assert [(v["n"], v["guarantee"]) for v in view.data["violations"]] == [(1, "unique-leader"), (2, "convergence")]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
 def test_connectivity_and_the_majority_are_at_every_instant_what_the_checkers_know(path: Path) -> None:
     view = build(path, PASSED)
-    columns, hosts = view["data"]["connectivity"], [h["name"] for h in view["data"]["hosts"]]
+    columns, hosts = view.data["connectivity"], [h["name"] for h in view.data["hosts"]]
     changes = list(zip(expand(columns["t"]), expand(columns["a"]), expand(columns["l"]), strict=True))
     table = load(read(path))
     for time in {op.time for op in table.events}:
@@ -305,17 +306,17 @@ def test_a_short_history_is_in_the_page_whole_and_of_a_long_one_what_matters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     builder = a_minute()
-    lines = view_of(builder, tmp_path)["data"]["ops"]
+    lines = view_of(builder, tmp_path).data["ops"]
     assert lines["all"]
     assert [json.loads(line)["index"] for line in lines["x"]] == expand(lines["i"]) == list(range(len(builder.ops)))
     assert json.loads(lines["x"][40]) == {k: v for k, v in builder.ops[40].items() if v is not None}
     monkeypatch.setattr(history_lines, "REQUEST_BYTES_MAX", 1_000)
-    without_requests = expand(view_of(builder, tmp_path)["data"]["ops"]["i"])
+    without_requests = expand(view_of(builder, tmp_path).data["ops"]["i"])
     assert without_requests == [op["index"] for op in builder.ops if not isinstance(op["process"], int)]
     monkeypatch.setattr(history_lines, "REST_BYTES_MAX", 10_000)
     few = view_of(builder, tmp_path, verdict_with(ViolationRecord("epochs", "m", [500], [], [], 0)))
-    included = set(expand(few["data"]["ops"]["i"]))
-    assert not few["data"]["ops"]["all"]
+    included = set(expand(few.data["ops"]["i"]))
+    assert not few.data["ops"]["all"]
     assert set(range(488, 513)) <= included
     assert {op["index"] for op in builder.ops if op["process"] == "nemesis"} <= included
     assert len(included) < len(builder.ops) / 2
@@ -328,16 +329,16 @@ def test_a_guarantee_that_is_not_checked_is_not_violated(tmp_path: Path) -> None
     verdict = verdict_with()
     verdict.results = [Result("evidence", True, checked=False, noted=[finding])]
     view = view_of(builder, tmp_path, verdict)
-    assert (view["violated"], view["violation_count"]) == ([], 0)
-    assert view["guarantees"][0]["status"] == "not enforced"
-    assert view["noted"] == []
+    assert (view.violated, view.violation_count) == ([], 0)
+    assert view.guarantees[0]["status"] == "not enforced"
+    assert view.noted == []
 
 
 def test_where_servers_are_of_several_systems_each_lane_says_which(tmp_path: Path) -> None:
     builder = a_minute()
-    assert not view_of(builder, tmp_path)["hosts"][0]["system"]
+    assert not view_of(builder, tmp_path).hosts[0]["system"]
     for host, server in builder.ops[0]["value"]["ensemble"].items():
         server["system"] = "ZooKeeper 3.8.0" if host == "n1" else "Onethrone"
     view = view_of(builder, tmp_path)
-    assert [host["system"] for host in view["data"]["hosts"]][:2] == ["ZooKeeper 3.8.0", "Onethrone"]
+    assert [host["system"] for host in view.data["hosts"]][:2] == ["ZooKeeper 3.8.0", "Onethrone"]
     assert "ZooKeeper 3.8.0" in render(view, "onethrone check x")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 from itertools import accumulate
 from pathlib import Path
-from typing import Any
 
 import pytest
 from playwright.sync_api import expect
@@ -17,6 +16,7 @@ from onethrone.harness.report import clients
 from onethrone.harness.report.build import build
 from onethrone.harness.report.clients import ClientRequests, RequestRow
 from onethrone.harness.report.outputs.page import render
+from onethrone.harness.report.view import RunView
 from tests.checker.history_builder import HistoryBuilder
 from tests.harness.report.pages import expand
 from tests.support.browser import Open
@@ -64,13 +64,13 @@ def test_the_longest_time_without_a_write(tmp_path: Path, requests: list[Request
     assert format_duration(length_s) in verdict.summary
 
 
-def view_of(builder: HistoryBuilder, folder: Path) -> dict[str, Any]:
+def view_of(builder: HistoryBuilder, folder: Path) -> RunView:
     return build(folder, check(builder.write(folder / "history.jsonl")))
 
 
 def test_a_run_without_clients_says_nothing_about_them(tmp_path: Path) -> None:
     view = view_of(history_with(), tmp_path)
-    assert view["data"]["clients"] is None
+    assert view.data["clients"] is None
     page = render(view, "").partition("<script")[0]
     assert 'id="clients"' not in page
     assert "acknowledged write" not in page
@@ -81,8 +81,8 @@ def test_requests_are_counted_and_plotted_by_outcome(tmp_path: Path) -> None:
         write("ok", 2), write("fail", 3, 3.001), write("info", 4, 6), write(None, 7), ("read", "ok", 8, 9)
     )
     view = view_of(builder, tmp_path)
-    assert view["clients"].rows == [RequestRow("writes", 4, 1, 1, 2), RequestRow("reads", 1, 1, 0, 0)]
-    data = view["data"]["clients"]
+    assert view.clients.rows == [RequestRow("writes", 4, 1, 1, 2), RequestRow("reads", 1, 1, 0, 0)]
+    data = view.data["clients"]
     points = [(*expand(series["bins"]), *expand(series["low"])) for series in data["latency"]]
     assert [sent_ms for sent_ms, _ in points] == [2000, 8000, 4000, 3000]
     latencies_us = [10 ** ((level + 0.5) / clients.BINS_PER_DECADE) for _, level in points]

@@ -68,7 +68,7 @@ def test_the_longest_outage_has_the_faults_of_servers_that_neither_lost_nor_won(
         history.started(host, at=10.1)
     history.elect("n4", epoch=2, at=10.5)
     history.end(at=12)
-    text = str(build(tmp_path, history.check(tmp_path))["opening"])
+    text = str(build(tmp_path, history.check(tmp_path)).opening)
     assert re.search(
         "(?s)5.5 s.*All five servers are killed.*n1 and n2 are killed.*n3 loses power.*n4 becomes the leader", text
     )

@@ -69,7 +69,7 @@ def test_promoted_and_accepted_warnings_say_so(split_brain: Path) -> None:
 
 
 def test_the_lost_writes_of_voters_are_drawn_where_they_were_written() -> None:
-    [lost, *_] = build(LOST_BY_VOTERS, check(LOST_BY_VOTERS))["data"]["violations"]
+    [lost, *_] = build(LOST_BY_VOTERS, check(LOST_BY_VOTERS)).data["violations"]
     assert lost["harm"] == "lost"
     assert lost["bars"]
     assert all(bar["a"] <= bar["b"] < lost["t"] for bar in lost["bars"])
@@ -91,10 +91,12 @@ def paused_longer_than_any_election(folder: Path) -> Path:
 def test_the_chart_and_the_explanation_agree_on_the_longest_outage(tmp_path: Path) -> None:
     path = paused_longer_than_any_election(tmp_path)
     page = build(path, check(path))
-    [longest] = [figure.value for figure in page["figures"] if figure.label == "longest time without a leader"]
+    [longest] = [figure.value for figure in page.figures if figure.label == "longest time without a leader"]
     assert longest.startswith("4.")
-    assert duration(page["elections"].chart.rows[0].max_ns) == longest
-    assert f"The longest time without a leader was {longest}" in page["opening"].why
+    assert page.elections
+    assert page.elections.chart
+    assert duration(page.elections.chart.rows[0].max_ns) == longest
+    assert f"The longest time without a leader was {longest}" in page.opening.why
 
 
 @pytest.mark.slow
@@ -114,23 +116,23 @@ def test_each_quantity_has_one_value(name: str) -> None:
     page, terminal = build(path, verdict), conclusion(path, verdict, with_explanation=False)
     text = visible_text(render(page, ""))
 
-    stats = [stat for guarantee in page["guarantees"] for stat in guarantee["stats"]]
-    for figure in page["figures"]:
+    stats = [stat for guarantee in page.guarantees for stat in guarantee["stats"]]
+    for figure in page.figures:
         assert {value for label, value in stats if label == figure.label} <= {figure.value}
     for length in re.findall(r"\d+\.\d s", terminal):
         assert length in text
     assert set(re.findall(r"(\d+) (?:were |was a )?failovers?\b", f"{terminal} {text}")) <= {str(verdict.failovers)}
-    assert (verdict.failovers or 0) <= page["changes"].total
+    assert (verdict.failovers or 0) <= page.changes.total
     # Times in the run have three decimals, but lengths have only one.
-    sentences = [*(finding.message for finding in verdict.findings), str(page["opening"]), terminal]
+    sentences = [*(finding.message for finding in verdict.findings), str(page.opening), terminal]
     assert re.findall(r"(?:for|lasted|took) \d+\.\d\d+ s", " ".join(sentences)) == []
 
 
 def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(tmp_path: Path) -> None:
     script = lease_scripts.limit().isolate("n3", 60, 75).works("n4", 70, 72, 3)
     page = build(script.write(tmp_path), check(tmp_path))
-    figure = page["figures"][0]
-    assert f"both leader for {figure.value}" in page["impact"][0].text
+    figure = page.figures[0]
+    assert f"both leader for {figure.value}" in page.impact[0].text
     assert figure.note == "not counting a case of 3.8 s, which is not a violation"
 
 
@@ -148,7 +150,7 @@ def test_hosts_are_labeled_with_their_roles(tmp_path: Path) -> None:
     builder = behind_proxy(back_at=16)
     builder.kill("lb", 100, 101)
     path = builder.finish(202).write(tmp_path / "proxy.jsonl")
-    assert build(path, check(path))["roles"]["lb"] == "proxy"
+    assert build(path, check(path)).roles["lb"] == "proxy"
 
 
 @pytest.mark.browser

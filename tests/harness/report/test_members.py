@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 from playwright.sync_api import expect
 
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
+from onethrone.harness.report.view import RunView
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.runs.live_view.screen import frame
 from onethrone.harness.runs.live_view.watcher import HistoryWatcher
@@ -19,12 +19,12 @@ from tests.harness.report.pages import drawn_labels, lane_point
 from tests.support.browser import Open
 
 
-def view_of(builder: Changing, folder: Path) -> dict[str, Any]:
+def view_of(builder: Changing, folder: Path) -> RunView:
     return build(folder, check(builder.finish().write(folder / "history.jsonl")))
 
 
 def causes(builder: Changing, folder: Path) -> list[str]:
-    return [row.why for row in view_of(builder, folder)["changes"].rows[1:]]
+    return [row.why for row in view_of(builder, folder).changes.rows[1:]]
 
 
 def test_a_host_changes_its_status_at_the_request_and_at_the_decision() -> None:
@@ -64,9 +64,9 @@ def test_a_loss_during_a_change_names_both(tmp_path: Path) -> None:
 
 def test_a_removed_server_that_deposes_the_leader_is_named(tmp_path: Path) -> None:
     view = view_of(disrupted(), tmp_path)
-    assert [row.change.cause for row in view["changes"].rows] == ["start", "disrupted"]
-    assert "The removal of n3" in str(view["opening"])
-    explanation = view_of(disrupted(times=12), tmp_path)["opening"]
+    assert [row.change.cause for row in view.changes.rows] == ["start", "disrupted"]
+    assert "The removal of n3" in str(view.opening)
+    explanation = view_of(disrupted(times=12), tmp_path).opening
     assert "the removed server n3 still running" in explanation.why
     assert explanation.faults == ["f1"]
 
@@ -76,7 +76,7 @@ def test_the_explanation_says_of_which_voters_a_majority_is(tmp_path: Path) -> N
     builder.stopped("n2", at=21)
     builder.campaigns("n3", 4, at=22)
     builder.campaigns("n4", 4, at=22)
-    lines = [line.text for line in view_of(builder, tmp_path)["opening"].lines]
+    lines = [line.text for line in view_of(builder, tmp_path).opening.lines]
     assert any(line.endswith("The voters are then n2, n3 and n4.") for line in lines)
 
 
@@ -90,7 +90,7 @@ def test_a_new_server_on_a_used_host_is_not_blamed_for_forgetting(tmp_path: Path
     builder.started("n3", at=4.1)
     builder.says("n3", "LOOKING", 4.2, accepted_epoch=0)
     builder.says("n3", "LEADING", 5, epoch=2, established=True)
-    assert "forgotten" not in view_of(builder, tmp_path)["opening"].why
+    assert "forgotten" not in view_of(builder, tmp_path).opening.why
 
 
 def test_an_inconclusive_verdict_says_who_has_not_listed_the_change(tmp_path: Path) -> None:
@@ -98,8 +98,9 @@ def test_an_inconclusive_verdict_says_who_has_not_listed_the_change(tmp_path: Pa
     builder.change("f1", "remove", "n3", at=4)
     builder.lists("n1", "n1 n2", at=5)
     view = view_of(builder, tmp_path)
-    assert view["reason_groups"][0].title == "A membership change was still pending at the end of the run."
-    assert view["members"].rows[0].outcome == "Pending: n2 did not report the new membership."
+    assert view.reason_groups[0].title == "A membership change was still pending at the end of the run."
+    assert view.members
+    assert view.members.rows[0].outcome == "Pending: n2 did not report the new membership."
 
 
 def test_the_live_view_shows_the_members(tmp_path: Path) -> None:

@@ -50,6 +50,7 @@ def test_services_and_members_show_their_checks_even_if_dockers_status_never_cha
     verdict = ended(builder).check(tmp_path)
     log_without_timestamps(tmp_path, {1: "listening"})
     view = build(tmp_path, verdict)
-    strips = [[(period["a"] / 1e6, period["passed"]) for period in lane] for lane in view["data"]["health"]]
+    strips = [[(period["a"] / 1e6, period["passed"]) for period in lane] for lane in view.data["health"]]
     assert strips == [[], [(2, True)], [], [(1, True), (6, False), (12, True)]]
-    assert [file.path for file in view["logs"].files] == ["services/api/service.log"]
+    assert view.logs
+    assert [file.path for file in view.logs.files] == ["services/api/service.log"]

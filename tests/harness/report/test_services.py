@@ -36,9 +36,9 @@ def test_a_service_is_down_while_any_fault_holds_it_and_has_a_lane_if_it_decides
     ]
     told.kill("d3", 45, 50)
     view = build(tmp_path, check(told.finish().write(tmp_path / "history.jsonl")))
-    assert [host["name"] for host in view["hosts"]] == ["n1", "n2"]
-    assert [host["role"] for host in view["data"]["hosts"][2:]] == ["coordinator", "coordinator", "service"]
-    assert [fault["hosts"] for fault in view["data"]["faults"]] == [[2], [2], [4]]
+    assert [host["name"] for host in view.hosts] == ["n1", "n2"]
+    assert [host["role"] for host in view.data["hosts"][2:]] == ["coordinator", "coordinator", "service"]
+    assert [fault["hosts"] for fault in view.data["faults"]] == [[2], [2], [4]]
 
 
 def test_the_live_view_shows_a_fault_on_a_coordinator(tmp_path: Path) -> None:

@@ -77,9 +77,9 @@ def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_pa
     assert WORST_FAILOVER in run_markdown(tmp_path, verdict)
     assert WORST_FAILOVER in run_junit(tmp_path, verdict).decode()
     view = build(tmp_path, verdict)
-    assert [figure.value for figure in view["figures"][:3]] == ["10.0 s", "0 of 250", "0"]
-    assert view["opening"].why.startswith("api was down for 10.0 s")
-    assert READ_ONLY in view["opening"].why
+    assert [figure.value for figure in view.figures[:3]] == ["10.0 s", "0 of 250", "0"]
+    assert view.opening.why.startswith("api was down for 10.0 s")
+    assert READ_ONLY in view.opening.why
     totals = totals_of(summaries_of(verdict)[0])
     assert (totals + totals).describe("api") == (
         "api was down for 10.0 s in the worst failover; 0 acknowledged writes lost, 0 duplicated in 2 runs"
@@ -94,8 +94,8 @@ def test_writes_that_were_not_counted_are_not_called_safe(tmp_path: Path) -> Non
 
 def test_requests_to_an_application_do_not_count_as_those_of_the_clients(tmp_path: Path) -> None:
     view = build(tmp_path, failover().check(tmp_path))
-    assert [row.name for row in view["clients"].rows] == ["writes", "final reads"]
-    assert view["clients"].errors == []
+    assert [row.name for row in view.clients.rows] == ["writes", "final reads"]
+    assert view.clients.errors == []
 
 
 def test_a_write_that_the_application_lost_is_not_blamed_on_the_cluster(tmp_path: Path) -> None:

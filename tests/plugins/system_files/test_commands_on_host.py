@@ -226,5 +226,5 @@ def test_stopping_the_clients_while_they_start_is_no_crash_of_ours(tmp_path: Pat
 
 
 def test_it_follows_the_conventions_for_supervisors() -> None:
-    for name in ("PREFIX", "OWN_ERRORS"):
+    for name in ("LOG_MAX", "PREFIX", "OWN_ERRORS"):
         assert getattr(commands_on_host, name) == getattr(supervisors, name)

@@ -15,6 +15,7 @@ from onethrone.harness.report.changes.elections import Election
 from onethrone.harness.report.elections.election_view import ElectionView
 from onethrone.harness.report.fault_index import Impact
 from onethrone.harness.report.outputs.page import render
+from onethrone.harness.report.view import RunView
 from tests.checker.history_builder import HistoryBuilder, good, partition
 from tests.support.outputs import texts
 
@@ -51,14 +52,15 @@ class Raft(HistoryBuilder):
         self.wins("n2", 3, at + 0.2, "n3")
 
 
-def view_of(builder: HistoryBuilder, folder: Path, end: float = 20) -> dict[str, Any]:
+def view_of(builder: HistoryBuilder, folder: Path, end: float = 20) -> RunView:
     builder.phase("end", at=end)
     builder.end(at=end + 1)
     return build(folder, check(builder.write(folder / "history.jsonl")))
 
 
 def elections(builder: HistoryBuilder, folder: Path) -> ElectionView:
-    view: ElectionView = view_of(builder, folder)["elections"]
+    view = view_of(builder, folder).elections
+    assert view
     return view
 
 
@@ -181,8 +183,9 @@ def test_without_a_report_of_its_term_a_returning_follower_is_only_inferred(tmp_
 def test_the_phases_add_up_to_the_checkers_time_without_a_leader(tmp_path: Path) -> None:
     history = good().write(tmp_path / "history.jsonl")
     verdict = check(history)
-    first, second = (row.change for row in build(history, verdict)["changes"].rows)
+    first, second = (row.change for row in build(history, verdict).changes.rows)
     assert (first.old_leader, first.cause) == (None, "start")
+    assert isinstance(second, Election)
     assert (second.detection_ns, second.election_ns, second.catch_up_ns) == (280 * MS, 300 * MS, 50 * MS)
     assert second.length_ns == 630 * MS == round((verdict.longest.leaderless_s or 0) * 1e9)
 

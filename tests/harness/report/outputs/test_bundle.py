@@ -10,6 +10,7 @@ import pytest
 from onethrone.harness.report.outputs.bundle import BundleError, bundle
 from onethrone.harness.report.outputs.page import ENTRY, scripts
 from onethrone.plugins.serve.app import STATIC
+from tests.support.page_scripts import LAYERS
 
 WORDS = "export const clock = (us) => `${us} µs`;\n"
 AXIS = "import { clock } from './words.js';\nexport const label = () => clock(3);\n"
@@ -103,9 +104,11 @@ def served() -> dict[str, str]:
     }
 
 
-@pytest.mark.parametrize(("sources", "entry"), [(scripts(), ENTRY), (served(), "serve.js")], ids=["report", "serve"])
-def test_every_module_is_needed_and_uses_what_it_imports(sources: dict[str, str], entry: str) -> None:
-    bundled = set(re.findall(r"^const \w+ = \(function (\w+)\(\) \{$", bundle(sources, entry), re.MULTILINE))
+@pytest.mark.parametrize(
+    ("sources", "entries"), [(scripts() | LAYERS, [ENTRY, *LAYERS]), (served(), ["serve.js"])], ids=["report", "serve"]
+)
+def test_every_module_is_needed_and_uses_what_it_imports(sources: dict[str, str], entries: list[str]) -> None:
+    bundled = set(re.findall(r"^const \w+ = \(function (\w+)\(\) \{$", bundle(sources, *entries), re.MULTILINE))
     assert bundled == {name.replace(".", "_") for name in sources}
     for name, text in sources.items():
         imports = re.findall(r"^import \{([^}]*)\}[^;]*;$", text, re.MULTILINE)
@@ -114,14 +117,14 @@ def test_every_module_is_needed_and_uses_what_it_imports(sources: dict[str, str]
             assert re.search(rf"\b{imported}\b", body), f"{name} imports {imported} and does not use it"
 
 
-@pytest.mark.parametrize("sources", [scripts(), served()], ids=["report", "serve"])
+@pytest.mark.parametrize("sources", [scripts() | LAYERS, served()], ids=["report", "serve"])
 def test_no_line_of_javascript_is_longer_than_120_columns(sources: dict[str, str]) -> None:
     for name, text in sources.items():
         for number, line in enumerate(text.splitlines(), 1):
             assert len(line) <= 120, f"{name}:{number} has {len(line)} columns"
 
 
-@pytest.mark.parametrize("sources", [scripts(), served()], ids=["report", "serve"])
+@pytest.mark.parametrize("sources", [scripts() | LAYERS, served()], ids=["report", "serve"])
 def test_no_module_gives_others_a_name_of_one_letter(sources: dict[str, str]) -> None:
     for name, text in sources.items():
         exported = re.findall(r"^export (?:const|(?:async )?function|class) (\w+)", text, re.MULTILINE)

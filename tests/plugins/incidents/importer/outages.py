@@ -29,8 +29,8 @@ from typing import NamedTuple
 
 from onethrone.checker.history import read
 from onethrone.harness import UsageError
-from onethrone.harness.report.changes.elections import Election
-from onethrone.harness.report.elections.leader_changes import _of_group
+from onethrone.harness.report.changes.elections import Election, elections_of
+from onethrone.harness.report.chart.connectivity import table_of
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import log_index
 from onethrone.harness.results.timeline.timeline import Timeline
@@ -42,6 +42,8 @@ from onethrone.plugins.incidents.importer.dates import Calendar
 from onethrone.plugins.incidents.importer.run import ImportOptions, write_history
 from onethrone.plugins.incidents.importer.sources import open_sources
 from onethrone.plugins.incidents.report.wording import gap_length
+from onethrone.plugins.leases.report.failovers import lease_changes
+from onethrone.plugins.leases.tracker import lease_in
 from onethrone.plugins.system_files.commands_on_host import PREFIX
 from tests.plugins.incidents.importer import recorded
 
@@ -90,7 +92,9 @@ def true_outages(run: Path) -> tuple[list[Outage], float]:
     ops = [op for op in ops if not isinstance(op.value, dict) or op.value.get("group") in (None, group)]
     starts = {op.value["fault"]: op for op in reversed(ops) if op.process == "nemesis" and "fault" in op.value}
     outages, elected = [], 0
-    for change in _of_group(ops, group):
+    of_group = Timeline.of(ops, group)
+    changes = lease_changes(of_group) if lease_in(of_group) else elections_of(of_group, table_of(ops, of_group))
+    for change in changes:
         assert isinstance(change, Election)
         start = starts.get(change.fault)
         is_hit = start and start.time > elected and change.old_leader in start.value["targets"]

@@ -29,7 +29,6 @@ from onethrone.plugins.incidents.analysis import summarize, summary_file
 from onethrone.plugins.incidents.analysis.summarize import summarize_history
 from onethrone.plugins.incidents.report import page_data
 from onethrone.plugins.incidents.report.comparison import compare
-from onethrone.plugins.incidents.report.hooks import INCIDENTS
 from onethrone.plugins.incidents.report.terminal_text import render
 from onethrone.plugins.incidents.report.view import incident_view
 from tests.harness.report.pages import drawn_labels, view
@@ -225,12 +224,12 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
     for name in ("schedule.toml", "plan.toml"):
         (folder / name).touch()
     verdict = check(folder)
-    page = write_report(folder, verdict, folder / "report.html", "", incidents=INCIDENTS).read_text(encoding="utf-8")
+    page = write_report(folder, verdict, folder / "report.html", "").read_text(encoding="utf-8")
     assert "<b>peer-closed" not in page
     page = re.sub(r"<(script|style).*?</\1>", "", page, flags=re.DOTALL)
     for text in (
         onethrone("check", folder, "-v").expect(1 if forged else 2).stdout,
-        run_markdown(folder, verdict, incidents=INCIDENTS),
+        run_markdown(folder, verdict),
         page,
     ):
         for fact in ("10:00:59.000", "at least 3.0 s", "Connections to a were closed", "no log from server a"):
@@ -303,7 +302,7 @@ def test_endless_elections_are_cut_and_it_says_so(tmp_path: Path, monkeypatch: p
     folder = imported(tmp_path, "".join(f"{n} a looks; {n}.5 a leads {n + 1};" for n in range(50)))
     assert len(summarize_history(folder).leaders) == 10
     assert "this summary stops at" in told(folder)
-    assert any("too long for this page" in note for note in build(folder, check(folder), incidents=INCIDENTS)["notes"])
+    assert any("too long for this page" in note for note in build(folder, check(folder)).notes)
 
 
 # ---- a run that repeats the incident -------------------------------------------------------------------------------
@@ -410,13 +409,13 @@ def test_the_report_of_a_repeat_has_both_sequences(tmp_path: Path) -> None:
     run.mkdir()
     a_minute().write(run / "history.jsonl")
     verdict = check(run)
-    assert "incident" not in run_markdown(run, verdict, incidents=INCIDENTS)
+    assert "incident" not in run_markdown(run, verdict)
     summary_file.write(run, summarize_history(imported(tmp_path, LED + B_WINS)))
-    page = write_report(run, verdict, run / "report.html", "", incidents=INCIDENTS).read_text(encoding="utf-8")
-    for text in (page, run_markdown(run, verdict, incidents=INCIDENTS)):
+    page = write_report(run, verdict, run / "report.html", "").read_text(encoding="utf-8")
+    for text in (page, run_markdown(run, verdict)):
         assert re.search("Comparison with the incident.*a, epoch 7.*n5, epoch 1.*b, epoch 8", text, re.DOTALL)
     (run / summary_file.FILE_NAME).write_text(json.dumps({"leaders": 5}))
-    assert "incident" not in run_markdown(run, verdict, incidents=INCIDENTS)
+    assert "incident" not in run_markdown(run, verdict)
 
 
 @pytest.mark.browser

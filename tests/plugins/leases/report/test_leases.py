@@ -20,6 +20,7 @@ from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.runs.live_view.screen import frame
 from onethrone.harness.runs.live_view.watcher import HistoryWatcher
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
+from onethrone.plugins.leases.tracker import leaderships_in
 from tests.checker.random_leases import LeaseRun
 from tests.harness.report.pages import drawn_labels, lane_point
 from tests.support import lease_scripts as scripts
@@ -32,7 +33,7 @@ def timeline_of(script: Script, folder: Path) -> Timeline:
 
 
 def opening(script: Script, folder: Path) -> Explanation:
-    explanation: Explanation = build(script.write(folder), check(folder))["opening"]
+    explanation: Explanation = build(script.write(folder), check(folder)).opening
     return explanation
 
 
@@ -60,13 +61,13 @@ def twice(token: int | None = None, again_s: float = 22, **terms: bool) -> Scrip
     ],
 )
 def test_what_begins_a_leadership(tmp_path: Path, script: Script, leaderships: int, spans: int) -> None:
-    of_n2 = timeline_of(script, tmp_path).lease_leaderships.of("n2")
+    of_n2 = leaderships_in(timeline_of(script, tmp_path)).of("n2")
     assert (len(of_n2), sum(len(leadership.spans) for leadership in of_n2)) == (leaderships, spans)
 
 
 def test_the_first_work_reports_of_a_slow_candidate_are_no_silences(tmp_path: Path) -> None:
     script = Script().add(3, "n2", "act", {}).add(5, "n2", "act", {}).add(7, "n2", "act", {})
-    [leadership] = timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path).lease_leaderships.all
+    [leadership] = leaderships_in(timeline_of(script.add(37, "n2", "act", {"folded": 14}), tmp_path)).all
     assert (len(leadership.spans), leadership.report_count) == (1, 18)
 
 
@@ -75,12 +76,12 @@ def test_announced_leaderships_are_the_checkers(tmp_path: Path, seed: int) -> No
     path = tmp_path / "history.jsonl"
     LeaseRun(seed, leads=True, probed=False).history().write(path)
     [exclusion] = [result for result in check(path).results if result.name == "mutual-exclusion"]
-    assert len(Timeline.of(read(path)).lease_leaderships.all) == exclusion.stats["tenures"]
+    assert len(leaderships_in(Timeline.of(read(path))).all) == exclusion.stats["tenures"]
 
 
 def test_forgotten_leaderships_still_count(tmp_path: Path) -> None:
     script = twice(again_s=40).works("n3", 25, 35).works("n3", 70, 80)
-    leaderships = timeline_of(script, tmp_path).lease_leaderships
+    leaderships = leaderships_in(timeline_of(script, tmp_path))
     leaderships.forget(30 * 10**9)
     assert ([(leadership.host, leadership.since // 10**9) for leadership in leaderships.all], leaderships.count) == (
         [("n3", 25), ("n2", 40), ("n3", 70)],
@@ -93,8 +94,8 @@ def test_the_release_of_the_store_is_not_the_candidates(tmp_path: Path) -> None:
 
 
 def test_the_states_of_a_candidate(tmp_path: Path) -> None:
-    states = timeline_of(scripts.limit().kill("n2", 70, 75), tmp_path).candidate_states("n2")
-    long_states = [(round(state.time / 1e9), state.doing) for state in states if state.doing != "waiting"]
+    states = timeline_of(scripts.limit().kill("n2", 70, 75), tmp_path).contenders.states("n2")
+    long_states = [(round(state.time / 1e9), state.label) for state in states if state.label != "waiting"]
     assert long_states == [(3, "working"), (20, "paused"), (50, "working"), (70, "down")]
 
 
@@ -206,7 +207,7 @@ def test_a_failover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path)
         (None, "n2", 1, 3, 0, "start"),
         ("n2", "n3", 2, 20, 10, "crashed"),
     ]
-    table = build(tmp_path, check(tmp_path))["changes"]
+    table = build(tmp_path, check(tmp_path)).changes
     assert table.lead == ["The leader changed once. Cause: exited."]
     assert table.rows[0].why == "n2 exited on its own (exit 1)."
 
@@ -240,7 +241,8 @@ def test_a_known_bug_names_its_violation_if_the_explanation_is_of_another(tmp_pa
     script = scripts.granted_twice()
     script.ops[0]["value"] |= {"libraries": {"etcdctl": "3.4.23"}}
     script.ops[0]["value"]["lease"]["store"] = "etcd"
-    finding = build(script.write(tmp_path), check(tmp_path))["finding"]
+    finding = build(script.write(tmp_path), check(tmp_path)).finding
+    assert finding
     assert finding.sentence.startswith("The fencing-tokens violation")
 
 

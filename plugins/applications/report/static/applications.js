@@ -1,13 +1,17 @@
-/* Draws a lane for each of the user's applications, with three rows. report/applications.py describes the columns.
+/* Draws a lane for each of the user's applications, with three rows. report/section.py describes the columns.
 
    outages    a bar that is gray while the cluster is down too, and the marks for lost and duplicated writes
    requests   a bar for each bin of requests, at the time they were sent, as high as the slowest one took
    hanging    a line while a request is waiting for an answer that takes a second or more */
 import { GAP, ctx, drawLabel, size, widthOf } from './canvas.js';
+import { card, spanRows } from './cards.js';
 import { colors } from './colors.js';
 import { lastAtMost, sum } from './columns.js';
 import { colorsOf } from './findings.js';
+import { duration, lookUp, timestamp } from './formatting.js';
+import { addLayer, display } from './layers.js';
 import { used } from './legend.js';
+import { goToHit } from './navigation.js';
 import { run } from './run.js';
 import { timeAt, view, xOf } from './view.js';
 
@@ -22,10 +26,11 @@ const HIGH = 7;
 /* How far the pointer may be from a bin or a mark, in pixels. */
 const REACH = 4;
 const COLUMNS = ['numbers', 'succeeded', 'failed', 'successTook', 'failureTook', 'error'];
+const TARGET = ['applications', 'show all outages'];
 
 let lanes = null;
 /* Returns the lanes, with their columns decoded. A mark is a period of writes that a finding is about. */
-export const applicationLanes = () => {
+const applicationLanes = () => {
   lanes ||= run.applications.map((application) => {
     const findings = [...run.allViolations, ...run.noted].filter((f) => f.application === application.name && f.mark);
     const marks = findings.flatMap((finding) => finding.bars.map((bar) => ({ ...bar, finding })));
@@ -36,7 +41,7 @@ export const applicationLanes = () => {
 };
 
 /* Places the lanes at `y`, and returns their bottom edge. */
-export const layoutApplications = (y) => {
+const layoutApplications = (y) => {
   applicationLanes().forEach((lane, n) => {
     lane.y = y + n * (HEIGHT + GAP);
   });
@@ -101,7 +106,7 @@ const drawMarks = (lane) => {
   }
 };
 
-export const drawApplications = () => {
+const drawApplications = () => {
   for (const lane of applicationLanes()) {
     ctx.fillStyle = colors.line;
     ctx.fillRect(size.gutter, baselineOf(lane), size.width - size.gutter, 1);
@@ -117,7 +122,7 @@ export const drawApplications = () => {
 };
 
 /* Draws the lanes' names, with `drawName` from timeline.js, and the ends of their latency axes. */
-export const drawApplicationsGutter = (drawName) => {
+const drawApplicationsGutter = (drawName) => {
   for (const lane of applicationLanes()) {
     drawName(lane.name, lane.y + 8, colors.ink, 13, true);
     drawName('latency', baselineOf(lane) - REQUESTS / 2, colors.dim, 10);
@@ -135,7 +140,7 @@ const binAt = ({ bin, numbers }, x) => {
   return xOf(numbers[before + 1] * bin) - x <= REACH ? before + 1 : -1;
 };
 /* Returns the hit at a point in an application's lane, for `findAt` in pointer.js, or null. */
-export const applicationAt = (x, y) => {
+const applicationAt = (x, y) => {
   const application = applicationLanes().find((lane) => y >= lane.y && y < lane.y + HEIGHT);
   if (!application) return null;
   const t = timeAt(x);
@@ -143,10 +148,62 @@ export const applicationAt = (x, y) => {
     const mark = application.marks.find(({ box }) => box && box[0] <= x && x <= box[1] + REACH);
     if (mark) return { violation: mark.finding };
     const outage = application.outages.find(({ a, b }) => a <= t && t <= b);
-    if (outage) return { application, outage };
+    if (outage) return { target: TARGET, application, outage };
   }
   const bin = y > baselineOf(application) ? -1 : binAt(application, x);
-  if (bin >= 0) return { application, bin };
+  if (bin >= 0) return { target: TARGET, application, bin };
   const hanging = application.hanging.find(([a, b]) => a <= t && t <= b);
-  return hanging ? { application, hanging } : null;
+  return hanging ? { target: TARGET, application, hanging } : null;
 };
+
+const requestsCard = ({ name, bin, numbers, succeeded, failed, successTook, failureTook, error, errors }, k) => {
+  const count = (n, us) => (n ? `${n}, after ${n > 1 ? 'up to ' : ''}${duration(us)}` : '');
+  const rows = [
+    ['sent', `${timestamp(numbers[k] * bin)} to ${timestamp((numbers[k] + 1) * bin)}`],
+    ['succeeded', count(succeeded[k], successTook[k])],
+    ['failed', count(failed[k], failureTook[k])],
+  ];
+  return card(`Requests to ${name}`, rows, lookUp(errors, error[k]));
+};
+const applicationCard = ({ application, outage, bin, hanging }) => {
+  if (hanging) return card(`A request to ${application.name} is waiting for its answer`, spanRows(...hanging));
+  if (!outage) return requestsCard(application, bin);
+  const rows = [
+    ['from', timestamp(outage.a)],
+    ['to', timestamp(outage.b)],
+    ['most common error', outage.error],
+  ];
+  return card(outage.title, rows, outage.shares);
+};
+
+/* Searches the outages of the applications, and the first request that got each error. */
+const findApplications = (text, add) => {
+  for (const application of applicationLanes()) {
+    const { name, bin, numbers, error, errors } = application;
+    for (const outage of application.outages) {
+      if (!`${name} was down, application, downtime, outage`.toLowerCase().includes(text)) break;
+      const go = () => goToHit({ target: TARGET, application, outage }, outage.a, outage.b);
+      add(outage.title, outage.a, go);
+    }
+    errors.forEach((message, index) => {
+      const k = message.toLowerCase().includes(text) ? error.indexOf(index) : -1;
+      const t = numbers[k] * bin;
+      if (k >= 0) add(`${name}: ${message}`, t, () => goToHit({ target: TARGET, application, bin: k }, t, t));
+    });
+  }
+};
+
+addLayer({
+  prepare() {
+    if (run.applications.some(({ name }) => name.length > 9)) display.gutter = 132;
+    for (const finding of [...run.allViolations, ...run.noted]) {
+      if (finding.mark) finding.markText = `${finding.application}: write ${finding.mark}`;
+    }
+  },
+  layout: layoutApplications,
+  draw: drawApplications,
+  drawGutter: drawApplicationsGutter,
+  hitAt: applicationAt,
+  card: (hit) => (hit.application ? applicationCard(hit) : null),
+  find: findApplications,
+});
