@@ -96,12 +96,14 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
         "slow",
     }  # effects, the step that ends a fault, an answer to a lookup
     assert fault_types
-    by_file = {file.name: strings(file) & fault_types for file in (ROOT / "checker").rglob("*.py")}
-    by_file["no_crash.py"] -= {"power-cut"}  # no effect tells it from a kill
-    by_file["insufficient_testing.py"] -= {
-        "add-member",
-        "remove-member",
-        "replace-member",
-    }  # nor these from another request
-    by_file["scenario_evidence.py"] -= {"step-down"}  # it has no effect
+    files = [*ROOT.glob("checker/**/*.py"), *ROOT.glob("plugins/*/checker/*.py")]
+    files += ROOT.glob("plugins/failover_settings/*.py")
+    fault_types -= {"new-address"}  # also the name of a fact
+    allowed = {
+        "no_crash.py": {"power-cut"},  # no effect tells it from a kill
+        "insufficient_testing.py": {"add-member", "remove-member", "replace-member"},  # nor these from another request
+        "recovery_rules.py": {"kill"},  # no effect says whether the host of a dead server refuses connections
+        "scenario_evidence.py": {"step-down"},  # it has no effect
+    }
+    by_file = {file: (strings(file) & fault_types) - allowed.get(file.name, set()) for file in files}
     assert {name: used for name, used in by_file.items() if used} == {}
