@@ -22,7 +22,7 @@ from onethrone.checker.guarantees import catch_up, service_recovery
 from onethrone.checker.history import HistoryError, Op, ordered
 from onethrone.checker.model.extensions import HistoryExtension, extensions_of
 from onethrone.checker.model.schema import InvalidValue, RunOp, State, Stored
-from onethrone.checker.parsing import parse_value
+from onethrone.checker.parsing import complete_unchecked, parse_value
 from onethrone.checker.violations import dns_outages
 
 FACTS = (
@@ -76,6 +76,7 @@ def load_record(ops: Iterable[Op]) -> HistoryRecord:
     remaining = iter(ops)
     record = _begin(remaining)
     record.extend(remaining)
+    complete_unchecked(record.run)  # the ops of an old history may have added a plug-in
     return record
 
 

@@ -19,6 +19,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker import catalog
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op, Process
@@ -207,25 +208,30 @@ def _check_run(run: RunOp) -> None:
     guarantees = catalog.guarantees_of(run.election, run.plugins)
     for key, names in (("unjudged", run.unchecked), ("claimed", run.enforced_opt_ins)):
         for name in names:
-            if not catalog.find(name):
+            if name not in _old_files.MOVED_GUARANTEES and not catalog.find(name):
                 raise InvalidValue(f"{key}: unknown guarantee {name!r}; the guarantees are {', '.join(guarantees)}")
     for name in run.custom_guarantees:
-        if catalog.find(name):
+        if name in _old_files.MOVED_GUARANTEES or name in catalog.guarantees(run.plugins):
             raise InvalidValue(f"promises: {name!r} is the name of a built-in guarantee")
-    run.unchecked += [
-        name
-        for name, guarantee in guarantees.items()
-        if name not in run.unchecked
-        if (guarantee.opt_in and name not in run.enforced_opt_ins)
-        or (guarantee.needs_faults and not run.faults_known)
-        or catalog.declared_as(name) in run.unchecked
-    ]
+    complete_unchecked(run)
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     _check_ensemble(run)
     _check_quorum(run)
     if run.faults_known and (run.deadlines.convergence_s is None or run.deadlines.stepping_down_s is None):
         _check_settings(run)
+
+
+def complete_unchecked(run: RunOp) -> None:
+    """Adds each guarantee of the core and of the run's plug-ins that cannot be enforced to `run.unchecked`."""
+    run.unchecked += [
+        name
+        for name, guarantee in catalog.guarantees_of(run.election, run.plugins).items()
+        if name not in run.unchecked
+        if (guarantee.opt_in and name not in run.enforced_opt_ins)
+        or (guarantee.needs_faults and not run.faults_known)
+        or catalog.declared_as(name) in run.unchecked
+    ]
 
 
 def _check_ensemble(run: RunOp) -> None:

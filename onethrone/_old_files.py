@@ -52,6 +52,18 @@ PLUGIN_OF_OP = {"act": "leases", "lead": "leases", "want": "leases", "kubelet": 
 """Maps the ops that any history of release 0.6 could have to the plug-ins that now declare them."""
 PLUGIN_OF_ROUTED_CLIENT = "applications"
 """The plug-in that now checks client ops with `via`. In release 0.6, nothing in the `run` op announced them."""
+MOVED_GUARANTEES = frozenset(
+    {
+        "application-recovery",
+        "application-writes",
+        "failover",
+        "fencing-tokens",
+        "lease-expiry",
+        "mutual-exclusion",
+        "settings",
+    }
+)
+"""The guarantees that moved to plug-ins. Any old history may list them as not enforced, without needing the plug-in."""
 MARKER_KEYS = {"label": "leader_label", "Lease": "leader_lease"}
 """Maps values of `Replication.marker_type` to the keys under which histories have always had the marker's name."""
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import signal
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
+from typing import Annotated, Any, Literal, Self
 
 import msgspec
 
@@ -19,11 +19,6 @@ from onethrone.checker.model.units import SECONDS_MAX, Seconds
 from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.text.vocabulary import RAFT, ZAB, Vocabulary
 from onethrone.extension import NO_PARTS, Parts
-
-if TYPE_CHECKING:
-    from onethrone.plugins.applications.checker.run_part import ApplicationEntry
-    from onethrone.plugins.incidents.imported import Imported
-    from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 SCHEMA = 1
 """The version of the history format."""
@@ -326,55 +321,6 @@ class RunOp(msgspec.Struct):
         self.ensemble = {host: entry for host, entry in self.ensemble.items() if entry.role != "service"}
 
     @property
-    def lease(self) -> LeaseTerms | None:
-        """Deprecated: use `lease_terms`."""
-        from onethrone.plugins.leases.checker.run_part import lease_terms
-
-        return lease_terms(self)
-
-    @property
-    def libraries(self) -> dict[str, str]:
-        """Deprecated: use `libraries_of`."""
-        from onethrone.plugins.leases.checker.run_part import libraries_of
-
-        return libraries_of(self)
-
-    @property
-    def applications(self) -> dict[str, ApplicationEntry]:
-        """Deprecated: use `applications_of`."""
-        from onethrone.plugins.applications.checker.run_part import applications_of
-
-        return applications_of(self)
-
-    @property
-    def proxies(self) -> list[str]:
-        """Deprecated: use `proxies_of`."""
-        from onethrone.plugins.applications.checker.run_part import proxies_of
-
-        return proxies_of(self)
-
-    @property
-    def application_services(self) -> list[str]:
-        """Deprecated: use `application_services`."""
-        from onethrone.plugins.applications.checker.run_part import application_services
-
-        return application_services(self)
-
-    @property
-    def kubernetes(self) -> bool:
-        """Deprecated: use `is_on_kubernetes`."""
-        from onethrone.plugins.kubernetes.checker.run_part import is_on_kubernetes
-
-        return is_on_kubernetes(self)
-
-    @property
-    def imported(self) -> Imported | None:
-        """Deprecated: use `imported_of`."""
-        from onethrone.plugins.incidents.imported import imported_of
-
-        return imported_of(self)
-
-    @property
     def run_parts(self) -> list[RunPart]:
         """The plug-ins' parts, in the order of the plug-ins."""
         return [part for part in self.parts if isinstance(part, RunPart)]
@@ -486,11 +432,6 @@ class RunOp(msgspec.Struct):
     def delays_s(self) -> dict[str, float]:
         """The delay of each delayed replica, by host."""
         return {host: server.delay_s for host, server in self.ensemble.items() if server.delay_s}
-
-    @property
-    def candidates(self) -> list[str]:
-        """The hosts that compete for the lease, in the order of their sids."""
-        return sorted((h for h, s in self.ensemble.items() if s.role == "candidate"), key=self.sid)
 
     @property
     def coordinators(self) -> list[str]:

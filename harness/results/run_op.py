@@ -20,7 +20,7 @@ from onethrone.checker.model.schema import LIMITS, RecordedReplication, RunOp
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.extension import ExtensionPoint, installed
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
+from onethrone.harness.systems.interface import ClientSpec, Ensemble, GuaranteeSpec, Profile, System
 
 SCHEMA = 1
 
@@ -129,13 +129,15 @@ def run_value(
     }
 
 
-def with_plugins(value: dict[str, Any], plugins: Iterable[str]) -> dict[str, Any]:
+def with_plugins(value: dict[str, Any], plugins: Iterable[str], clients: ClientSpec | None = None) -> dict[str, Any]:
     """Completes the value of a `run` op with those of the run's plug-ins that are needed to check and show it."""
     points = [ExtensionPoint[object](field) for field in ("history", "checks", "fault_types", "report")]
     needed = {name for name in plugins if any(point.of([name]) for point in points)}
     # A run gets the same checks as an older history with its keys, as far as they are installed. If none is, the empty
     # list keeps the reader from asking for them.
     implied = _old_files.plugins_of_run(value)
+    if clients and clients.routed:
+        implied.add(_old_files.PLUGIN_OF_ROUTED_CLIENT)
     needed |= {name for name in implied if name in installed()}
     # A system may list every installed guarantee that it does not enforce. The history must not need unused plug-ins.
     if unenforced := value.get("unjudged"):

@@ -12,7 +12,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.plugins.known_bugs.finding_signatures import SLACK_NS, SignatureEvidence, separates
 from onethrone.plugins.known_bugs.findings import KnownBug
-from onethrone.plugins.leases.checker.run_part import lease_terms
+from onethrone.plugins.leases.checker.run_part import lease_terms, libraries_of
 from onethrone.plugins.leases.timeline import LeaseLeadership
 from onethrone.plugins.leases.tracker import leaderships_in, lease_in, store_version
 
@@ -39,7 +39,7 @@ def _libraries(timeline: Timeline) -> dict[str, str]:
 
     Library names are normalized, because PyPI treats `-`, `_` and `.` alike.
     """
-    libraries = timeline.run.libraries if timeline.run else {}
+    libraries = libraries_of(timeline.run) if timeline.run else {}
     store = {f"{lease.store}-server": store_version(timeline)} if (lease := lease_in(timeline)) else {}
     return {re.sub(r"[_.]", "-", name): release for name, release in libraries.items()} | store
 

@@ -8,7 +8,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from click.testing import CliRunner
 
 import onethrone
 from onethrone import _old_files
@@ -24,7 +23,8 @@ from onethrone.checker.model.extensions import RunKeys
 from onethrone.checker.model.op_types import OpType
 from onethrone.checker.model.schema import InvalidValue, RunPart
 from onethrone.extension import PluginError, installed
-from onethrone.harness.cli import check, report
+from onethrone.harness import UsageError
+from onethrone.harness.cli.commands import main
 from onethrone.harness.results.run_op import with_plugins
 from onethrone.plugin import Plugin
 from tests.checker.history_builder import HistoryBuilder, good
@@ -141,7 +141,12 @@ def test_a_wrong_declaration_is_an_error(extension: Any, message: str) -> None:
     ],
 )
 def test_a_history_is_refused_without_its_plugin(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, plugin: str, run: dict[str, Any], op: dict[str, Any] | None
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    plugin: str,
+    run: dict[str, Any],
+    op: dict[str, Any] | None,
 ) -> None:
     others = {name: declaration for name, declaration in installed().items() if name != plugin}
     monkeypatch.setattr("onethrone.extension.installed", lambda: others)
@@ -149,11 +154,19 @@ def test_a_history_is_refused_without_its_plugin(
     if op:
         builder.add(**op, at=2)
     builder.write(tmp_path / "history.jsonl")
-    for command in (check.command, report.report):
-        result = CliRunner().invoke(command, [str(tmp_path)])
-        assert (result.exit_code, "is not installed" in result.stderr) == (254, True), result.output
-    with pytest.raises(onethrone.UsageError, match="is not installed"):
+    for command in (["check"], ["report"], ["report", "--format", "junit"]):
+        with pytest.raises(SystemExit, match=r"^254$"):
+            main([*command, str(tmp_path)])
+        assert "is not installed" in capsys.readouterr().err
+    with pytest.raises(UsageError, match="is not installed"):
         onethrone.check(tmp_path)
+
+
+def test_an_old_history_may_disable_the_guarantee_of_a_missing_plugin(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("onethrone.extension.installed", dict)
+    assert good(unjudged=["application-recovery"]).check(tmp_path).valid is True
 
 
 def test_the_run_op_names_only_the_plugins_that_its_check_needs() -> None:

@@ -132,9 +132,9 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         failures=None if plan.nemesis.schedule else _create_failure_watch(context),
         end_by=context.end_by,
         hosts_start_faults=not platform_traits(plan).provides_hosts,  # a replaced host needs its faults again
-        always_awaits_recovery=context.run_op.kubernetes,
+        always_awaits_recovery=platform_traits(plan).provides_hosts,
         # We would never see a lost pod start, and so would wait for the kubelet again and again.
-        has_lost_control=lambda: context.run_op.kubernetes and bool(context.deployment.intake.errors),
+        has_lost_control=lambda: platform_traits(plan).provides_hosts and bool(context.deployment.intake.errors),
         fills_time_limit=time_slack(plan, context.system) == 1,
     )
 

@@ -47,6 +47,7 @@ from onethrone.plugins.applications.checker import requests as applications
 from onethrone.plugins.applications.checker.gaps import DowntimeGap, ProxyGap, ReconnectGap, RecoveryGap, SlowProxyGap
 from onethrone.plugins.applications.checker.outages import Outage
 from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
+from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.kubernetes.checker import marked_leaders
 
 ERROR_CHARS: Final = 200
@@ -66,7 +67,9 @@ def check(table: Table) -> Result:
         _check_exits(written, findings, application, first_success.invoke.time)
         reasons += _check_outages(written, findings, application)
         reasons += _check_downtime_limit(written, findings, application)
-    return findings.result({"applications": len(table.run.applications)} if table.run.applications else {}, reasons)
+    return findings.result(
+        {"applications": len(applications_of(table.run))} if applications_of(table.run) else {}, reasons
+    )
 
 
 # ---- the user's applications -----------------------------------------------------------------------------------------
@@ -229,7 +232,7 @@ def _describe_last_line(op: Op) -> str:
 
 def _check_downtime_limit(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
     """Adds a finding for each failover that cost more than `max_downtime_s`. Returns the uncertain ones as reasons."""
-    if (limit_s := table.run.applications[application.via].max_downtime_s) is None:
+    if (limit_s := applications_of(table.run)[application.via].max_downtime_s) is None:
         return []
     reasons, label = [], f"in which {application.via} was down in one failover"
     for outage in rules.outages_of(table, application):
@@ -250,7 +253,7 @@ def _add_long_downtime(
     """Adds a finding that an application's downtime exceeded `max_downtime_s` in the failover that `wait` covers."""
     name, span = application.via, wait.whole.span
     cluster_ns = cluster_share.cluster_recovered_at(table, *span) - span[0]
-    limit_s = table.run.applications[name].max_downtime_s or 0
+    limit_s = applications_of(table.run)[name].max_downtime_s or 0
     requests = [request for request in outage.requests if request.invoke.time < span[1]]
     message = (
         f"{name} was down for {_format(span[1] - span[0])} in one failover, and its limit is {format_duration(limit_s)}"
@@ -414,7 +417,7 @@ def _restart_impact(of: Phrases) -> str:
 
 EXITED = ViolationType(
     code="application-exited",
-    requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
+    requires=Requirement(lambda table, _: applications_of(table.run), "the run has no application"),
     severity="medium",
     title="the application exited and was not restarted",
     impact=lambda of: f"{of.worst.service} exited and never recovered",
@@ -432,7 +435,7 @@ DID_NOT_RECONNECT = ViolationType(
 LONG_DOWNTIME = ViolationType(
     code="application-downtime",
     requires=Requirement(
-        lambda table, _: any(entry.max_downtime_s for entry in table.run.applications.values()),
+        lambda table, _: any(entry.max_downtime_s for entry in applications_of(table.run).values()),
         "no application sets max_downtime_s",
     ),
     severity="medium",
@@ -458,7 +461,7 @@ SLOW_RECONNECT = ViolationType(
 RESTARTED = ViolationType(
     code="application-restarted",
     levels=ALWAYS_WARNING,
-    requires=Requirement(lambda table, _: table.run.applications, "the run has no application"),
+    requires=Requirement(lambda table, _: applications_of(table.run), "the run has no application"),
     severity="medium",
     title="the application crashed and was restarted",
     impact=_restart_impact,
@@ -481,7 +484,7 @@ GUARANTEE = Guarantee(
     rank=145,
     election=AMONG_SERVERS,
     violation_types=(DID_NOT_RECONNECT, SLOW_RECONNECT, LONG_DOWNTIME, EXITED, RESTARTED),
-    applies_to_history=lambda table: bool(table.run.applications or rules.automatic_client(table)),
+    applies_to_history=lambda table: bool(applications_of(table.run) or rules.automatic_client(table)),
     presumed=True,
     is_about_cluster=False,
     per_group=False,

@@ -42,6 +42,7 @@ from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import requests as applications
 from onethrone.plugins.applications.checker.ledger import APPLICATION, SAME_TIME_NS
 from onethrone.plugins.applications.checker.requests import FinalList
+from onethrone.plugins.applications.checker.run_part import applications_of
 
 EXAMPLES_MAX: Final = 5
 
@@ -58,7 +59,7 @@ EVIDENCE: Final = {
 def check(table: Table) -> Result:
     """Compares the writes that each application acknowledged or refused with its final list."""
     findings, reasons, stats = Findings(table, GUARANTEE.name), [], {"acknowledged": 0}
-    for name, entry in table.run.applications.items():
+    for name, entry in applications_of(table.run).items():
         if not entry.lists:
             continue
         account = application_ledger.account(table, name)
@@ -89,7 +90,7 @@ def _why_no_list(table: Table, name: str) -> Reason:
 def _why_incomplete(table: Table, account: Account, listed: FinalList) -> Reason:
     """Returns the inconclusive reason for an application whose final list looks like one page of a longer list."""
     advice = "raise the limit in the `list` request, or set `next_page`"
-    if table.run.applications[account.writer].kind == "program":
+    if applications_of(table.run)[account.writer].kind == "program":
         advice = "check that the program answers `list` with all of its values"
     message = (
         f"{account.writer} listed {plural(listed.values.length_ns, 'value')}, which looks like one page of a longer "
@@ -112,7 +113,7 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Fi
     finding.message += f". {_describe_causes(finding)}"
     # A fault that deleted a server's data may lose writes although everybody behaves correctly.
     is_explained = APPLICATION not in lost_by and bool(table.when("data").may)
-    is_ruled_out = ledger.LOST_WRITE in table.run.applications[name].rules_out
+    is_ruled_out = ledger.LOST_WRITE in applications_of(table.run)[name].rules_out
     findings.append(finding, ["presence"], is_tolerated=is_explained or not is_ruled_out)
 
 
@@ -135,7 +136,7 @@ def _advice(table: Table, account: Account, listed: FinalList) -> str:
     if application_ledger.has_page_size(listed):
         return f"The final list has a typical page size, so first check that {name} lists all of its values"
     advice = f"Check whether {name} swallows database errors, answers before it commits, or has a worker that stopped"
-    if table.run.applications[name].kind == "http":
+    if applications_of(table.run)[name].kind == "http":
         advice += ". Any response with a 2xx status counts as an acknowledgement, even if its body reports an error"
     if APPLICATION not in causes and own.is_verified and not client_writes.missing(table):
         return f"The cluster lost none of the writes by Onethrone's own clients. {advice}"
@@ -162,7 +163,7 @@ def _check_duplicates(table: Table, findings: Findings, name: str, listed: Final
     text = f"has {plural(len(writes), 'value')} more than once, although Onethrone sent each only once"
     finding = _new_finding(table, findings, DUPLICATE_WRITE, name, listed, writes, text)
     finding.advice = "A write may have been committed although its reply was lost. Retry only idempotent writes"
-    is_ruled_out = "duplicate-write" in table.run.applications[name].rules_out
+    is_ruled_out = "duplicate-write" in applications_of(table.run)[name].rules_out
     findings.append(finding, ["presence"], is_tolerated=not is_ruled_out)
 
 
@@ -270,10 +271,10 @@ GUARANTEE = Guarantee(
     rank=65,
     election=AMONG_SERVERS,
     violation_types=(LOST_WRITE, DUPLICATE_WRITE, REFUSED_WRITE_APPLIED),
-    applies_to=lambda run: any(entry.lists for entry in run.applications.values()),
+    applies_to=lambda run: any(entry.lists for entry in applications_of(run).values()),
     presumed=True,
     is_about_cluster=False,
     per_group=False,
-    accounts=lambda table: [application_ledger.account(table, name) for name in table.run.applications],
+    accounts=lambda table: [application_ledger.account(table, name) for name in applications_of(table.run)],
     stat_labels={"acknowledged": "writes acknowledged by applications"},
 )

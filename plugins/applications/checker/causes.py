@@ -26,6 +26,7 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker.outages import Outage
 from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
+from onethrone.plugins.applications.checker.run_part import applications_of
 
 _READ_ONLY: Final = re.compile(r"(?i)read.?only|not.?(writable.?)?(primary|master|leader)|during recovery")
 _TIMEOUT: Final = re.compile(r"(?i)time[d ]*out|no (answer|response)")
@@ -49,7 +50,7 @@ def blame(table: Table, application: TestedApplication, wait: GapPiece) -> Respo
     to the application, to its proxy or coordinators, or to nobody if the history does not tell.
     """
     name, used, automatic = application.via, rules.proxies(table, application), rules.automatic_client(table)
-    if table.run.applications[name].behind_service:
+    if applications_of(table.run)[name].behind_service:
         others = "a Service" if writes.acknowledgements(table) else "a Service or the cluster"
         return Responsibility(f"The history does not show whether the cause is in {name}, or in {others}")
     if automatic and rules.route(table, automatic) <= rules.route(table, application):
@@ -83,7 +84,7 @@ def advice(table: Table, outage: Outage, wait: GapPiece, error: str) -> str:
         f"An old {leader} that is read-only keeps its connections open. "
         f"Close all pooled connections after a read-only error, and look the {leader} up again"
     )
-    if any(entry.behind_service for entry in table.run.applications.values()):
+    if any(entry.behind_service for entry in applications_of(table.run).values()):
         read_only = f"Check that the Service for writes selects only the current {leader}. {read_only}"
     if _READ_ONLY.search(error):
         return read_only

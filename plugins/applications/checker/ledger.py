@@ -31,6 +31,7 @@ from onethrone.plugins.applications.checker.ops import (
 )
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
 from onethrone.plugins.applications.checker.requests import FinalList
+from onethrone.plugins.applications.checker.run_part import applications_of
 
 APPLICATION: Final = "application"
 """The cause of a loss that provably happened outside the cluster."""
@@ -160,7 +161,7 @@ def _unreachable(table: Table, name: str, host: str) -> Intervals:
 
 def _senders(table: Table, name: str) -> frozenset[str]:
     """Returns the hosts through which an application's writes may travel to the cluster."""
-    entry = table.run.applications[name]
+    entry = applications_of(table.run)[name]
     if entry.behind_service:  # we do not know where it runs
         return frozenset(table.run.ensemble)
     return rules.proxies(table, TestedApplication(name, entry.host)) | {entry.host}

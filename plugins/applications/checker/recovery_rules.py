@@ -29,6 +29,7 @@ from onethrone.plugins.applications.checker.ops import (
     OF_APPLICATIONS,
 )
 from onethrone.plugins.applications.checker.outages import Outage
+from onethrone.plugins.applications.checker.run_part import applications_of
 
 DEADLINE_MIN_NS: Final = 60_000_000_000
 """How long an application may take. A proxy's health check interval is unknown, so this allows three 20 s apart."""
@@ -60,7 +61,9 @@ class TestedApplication(NamedTuple):
 
 def of_user(run: RunOp) -> list[TestedApplication]:
     """Returns the user's applications."""
-    return [TestedApplication(name, entry.host, entry.kind == "program") for name, entry in run.applications.items()]
+    return [
+        TestedApplication(name, entry.host, entry.kind == "program") for name, entry in applications_of(run).items()
+    ]
 
 
 @derived
@@ -83,7 +86,7 @@ def longest_proof_ns(run: RunOp) -> int:
     For the user's applications, that is the deadline plus the time allowed for a failover or for TCP backoff. Without
     them, it is the deadline of Onethrone's own proxy or Sentinel client. Both assume that the timer never restarts.
     """
-    if run.applications:
+    if applications_of(run):
         return DEADLINE_MIN_NS + max(run.convergence_ns + run.client_timeout_ns, TCP_BACKOFF_MAX_NS)
     return deadline_ns(run, TestedApplication(""))
 

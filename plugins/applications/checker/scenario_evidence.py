@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from onethrone.checker.analysis.occurrences import EvidenceCheck, Occurrence
+from onethrone.plugins.applications.checker.run_part import application_services, applications_of, proxies_of
 
 LONG_OUTAGE_NS = 30_000_000_000
 """The minimum length of an outage that is meant to exhaust an application's retries."""
@@ -10,14 +11,14 @@ LONG_OUTAGE_NS = 30_000_000_000
 
 def _lost_reply(occurrence: Occurrence) -> bool:
     """Returns True if one of the scenario's faults really dropped a reply to an application, or degraded its links."""
-    hosts = occurrence.table.run.application_services
+    hosts = application_services(occurrence.table.run)
     return any(fact.kind == "degraded" and fact.host in hosts for fault in occurrence.faults for fact in fault.effects)
 
 
 def _proxy_restart(occurrence: Occurrence) -> bool:
     """Returns True if a fault took a proxy down, and started it again."""
     return any(
-        fault.stopped and fact.kind == "down" and fact.host in occurrence.table.run.proxies
+        fault.stopped and fact.kind == "down" and fact.host in proxies_of(occurrence.table.run)
         for fault in occurrence.faults
         for fact in fault.effects
     )
@@ -36,7 +37,7 @@ def _silent_primary(occurrence: Occurrence) -> bool:
     """Returns True if a leader was replaced while its clients got neither an answer nor a refusal from it."""
     run = occurrence.table.run
     # The services that an application depends on may include a finished job, such as a migration. Faults skip those.
-    clients = {application.host for application in run.applications.values()} & run.services.keys()
+    clients = {application.host for application in applications_of(run).values()} & run.services.keys()
     for old in occurrence.deposed:
         unheard_by = {fact.host for fact in old.fault.effects if fact.kind == "drops" and fact.peer == old.host}
         is_silent = old.how != "isolated" or unheard_by.issuperset(clients)
@@ -68,7 +69,7 @@ def _dead_seed(occurrence: Occurrence) -> bool:
 
 def _long_outage(occurrence: Occurrence) -> bool:
     """Returns True if a fault blocked an application's links for at least `LONG_OUTAGE_NS`."""
-    hosts = occurrence.table.run.application_services
+    hosts = application_services(occurrence.table.run)
     return any(
         fact.kind == "drops" and fact.host in hosts and extent.recorded.length_ns >= LONG_OUTAGE_NS
         for fault in occurrence.faults
@@ -81,7 +82,7 @@ def _changed_address(occurrence: Occurrence) -> bool:
     run = occurrence.table.run
     moved = {host for fault in occurrence.faults for host in fault.value.moved}
     have_coordinators_moved = bool(run.coordinators) and moved.issuperset(run.coordinators)
-    return not moved.isdisjoint(run.proxies) or any(
+    return not moved.isdisjoint(proxies_of(run)) or any(
         have_coordinators_moved or win.process in moved for win in occurrence.wins
     )
 

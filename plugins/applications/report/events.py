@@ -32,12 +32,12 @@ LATE_LOG_NS = 60_000_000_000
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
     """Yields the events of an application's outage, or what it logged about the first write that a finding cites."""
     run = evidence.timeline.run
-    if run is None or finding.service not in run.applications:
+    if run is None or finding.service not in applications_of(run):
         return
     yield from _outage(evidence, finding)
     if finding.since is None:
         for write in [op for op in evidence.proof(finding) if op.f == APPLICATION_WRITE][:1]:
-            yield from islice(_mentions(evidence, run.applications[finding.service].host, write), 2)
+            yield from islice(_mentions(evidence, applications_of(run)[finding.service].host, write), 2)
 
 
 def _mentions(evidence: RunEvidence, host: str, write: Op) -> Iterator[RunEvent]:

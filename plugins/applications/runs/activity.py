@@ -22,6 +22,7 @@ from onethrone.harness.workloads.interface import ClientNotStarted, SocketLike
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.workers import UnusableClients
 from onethrone.plugins.applications import application_on_host
+from onethrone.plugins.applications.checker import run_part
 from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
 from onethrone.plugins.applications.plan.hosts import with_variables
@@ -95,7 +96,7 @@ class ApplicationActivity(Activity):
                 operations,
                 rate_per_s=application.rate_per_s,
                 writes=not application.read,
-                lists=context.run_op.applications[application.title].lists,
+                lists=run_part.applications_of(context.run_op)[application.title].lists,
                 first=first,
             )
             self._traffic.append(traffic)
@@ -168,7 +169,7 @@ def _verify(context: ActivityContext, traffic: ApplicationTraffic) -> None:
     try:
         traffic.verify(order.timeout.step_s)
     except UnusableClients as error:
-        host = context.run_op.applications[traffic.name].host
+        host = run_part.applications_of(context.run_op)[traffic.name].host
         if host == CLIENT_HOST or host not in context.deployment.late_services:
             raise
         remedy = _EXIT_ADVICE if order.has_exited(host) else error.texts["remedy"]

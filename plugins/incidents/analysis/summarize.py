@@ -49,6 +49,7 @@ from onethrone.plugins.incidents.analysis.causes import (
 )
 from onethrone.plugins.incidents.analysis.primaries import summarize_primaries
 from onethrone.plugins.incidents.analysis.summary_file import Clue, Flapping, Incident, Leader, LeaderGap
+from onethrone.plugins.incidents.imported import imported_of
 
 LEADERS_MAX = 5_000
 """Maximum number of leaders and gaps of a summary, together."""
@@ -139,7 +140,8 @@ class _Group:
 
     def __init__(self, name: str | None, timeline: Timeline, incident: Incident, signs: ClueIndex) -> None:
         self._name, self._timeline, self._incident = name, timeline, incident
-        self._signs, imported = signs, timeline.run and timeline.run.imported
+        self._signs = signs
+        self._imported = imported = imported_of(timeline.run) if timeline.run else None
         self._is_lease = bool(imported and not imported.has_quorum)
         self._states: dict[str, ServerTransition] = {}
         self._has_epochs = not (timeline.run and "unique-leader" in timeline.run.unchecked)
@@ -208,7 +210,7 @@ class _Group:
         It is irrelevant if it comes from a candidate for another lease, or if a standby names a lease holder that may
         be an alias of the known holder, whose own log gives no name.
         """
-        imported, named = self._timeline.run and self._timeline.run.imported, self._named_leader(state)
+        imported, named = self._imported, self._named_leader(state)
         if not (imported and self._is_lease):
             return True
         is_nameless = any(not server.names for host, server in imported.servers.items() if host in self._own)
@@ -262,8 +264,8 @@ class _Group:
         for reports in self._reports:
             reports.fall = reports.gap.cause
             self._signs.find_root_cause(reports, self._rules_out_a_quorum)
-            if (run := self._timeline.run) and run.imported:
-                set_length_bounds(reports, self._signs, run.imported, self._rules_out_a_quorum)
+            if self._imported:
+                set_length_bounds(reports, self._signs, self._imported, self._rules_out_a_quorum)
 
     def _end_with_the_logs(self, reports: GapReports) -> None:
         """Sets the end of a gap that is still open when the logs end.
@@ -402,8 +404,7 @@ class _Group:
 
     def _log_end(self, host: str) -> int:
         """Returns the time at which the host's log ends, or the latest time of the history if that is unknown."""
-        imported = self._timeline.run and self._timeline.run.imported
-        server = imported.servers.get(host) if imported else None
+        server = self._imported.servers.get(host) if self._imported else None
         return self._timeline.now if server is None or server.until is None else server.until
 
     def _known_leadership(self, state: ServerTransition, named: str) -> Leader | None:

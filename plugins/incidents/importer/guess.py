@@ -59,6 +59,7 @@ from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats import durations
 from onethrone.nemesis.faults import conflicts
 from onethrone.plugins.incidents.analysis.summary_file import Incident, LeaderGap
+from onethrone.plugins.incidents.imported import imported_of
 from onethrone.plugins.incidents.log_formats import CLOSED_KINDS, HINT_KINDS, STORES
 from onethrone.plugins.incidents.report.wording import QUOTE_MAX
 
@@ -805,12 +806,13 @@ def _with_stand_ins(absences: list[Absence], impossible: set[str], gaps: Sequenc
 
 def _plan(run: RunOp) -> tuple[Plan | None, str]:
     """Returns a plan that runs the guessed schedule (None if a run cannot start the system), and a remark on it."""
-    assert run.imported is not None
-    title, system, version = run.imported.title, run.imported.run_as, run.imported.version
-    if run.imported.system in STORES:
+    imported = imported_of(run)
+    assert imported is not None
+    title, system, version = imported.title, imported.run_as, imported.version
+    if imported.system in STORES:
         return (
             None,
-            f"Run this schedule with --store {STORES[run.imported.system]}, and pass your program as --candidate.",
+            f"Run this schedule with --store {STORES[imported.system]}, and pass your program as --candidate.",
         )
     if not system:
         return None, f"{title} is not built in, so run this schedule with --hosts and your own --system file."

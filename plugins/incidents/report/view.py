@@ -19,7 +19,7 @@ from onethrone.harness.results.run_op import run_of
 from onethrone.plugins.incidents.analysis.causes import ROOTS
 from onethrone.plugins.incidents.analysis.summarize import summarize_history
 from onethrone.plugins.incidents.analysis.summary_file import FILE_NAME, Clue, Incident, Leader, LeaderGap, SymptomCount
-from onethrone.plugins.incidents.imported import Imported, ImportedClock, ImportedFile, hosts_without_logs
+from onethrone.plugins.incidents.imported import Imported, ImportedClock, ImportedFile, hosts_without_logs, imported_of
 from onethrone.plugins.incidents.report.wall_clock import WallClock
 from onethrone.plugins.incidents.report.wording import SIGNS, Wording, gap_bounds, gap_length, notable_gap
 
@@ -94,7 +94,7 @@ def incident_view(
 ) -> IncidentView | None:
     """Returns the view of a history or run folder, or None if it was not imported. Raises HistoryError."""
     run = run_of(path)
-    if run is None or (imported := run.imported) is None:
+    if run is None or (imported := imported_of(run)) is None:
         return None
     incident = incident or summarize_history(path)
     if incident.is_about_primaries:
@@ -192,7 +192,8 @@ def _table(
 
 def _with_gap(row: ChangeRow, gap: LeaderGap, wording: Wording, run: RunOp, clock: WallClock) -> ChangeRow:
     """Returns the row with the gap's cause, quotes and length, and with a note on how the gap ended."""
-    assert run.imported is not None
+    imported = imported_of(run)
+    assert imported is not None
     if gap.new_leader:
         leader, notes = visible(gap.new_leader), [f"remains {run.words.leader}"]
     elif gap.has_unnamed_successor:
@@ -200,7 +201,7 @@ def _with_gap(row: ChangeRow, gap: LeaderGap, wording: Wording, run: RunOp, cloc
     else:
         leader, notes = "", ["as far as the logs show" if gap.fades_out else "until the end of the logs"]
     bounds = "" if gap.is_routine or not gap_bounds(gap) else f"({gap_bounds(gap)})"
-    length = DurationCell(gap_length(gap), " ".join(filter(None, [_uncertainty(gap, run.imported), bounds])))
+    length = DurationCell(gap_length(gap), " ".join(filter(None, [_uncertainty(gap, imported), bounds])))
     return row._replace(
         why=wording.cause(gap), quotes=_quotes(gap, wording, clock), durations=[length], leader=leader, notes=notes
     )

@@ -11,6 +11,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.model.results import Reason
 from onethrone.checker.model.schema import ABORT_SIGNALS, Stopped
 from onethrone.checker.text.plural import join_with_and
+from onethrone.plugins.kubernetes.checker.run_part import has_applications
 
 STALE_LABEL_ADVICE = (
     "A Service that selects this label also sends requests to the old leader. Remove the label from a pod that is "
@@ -44,7 +45,7 @@ def reasons(table: Table) -> Iterator[Reason]:
     if not replicas.takeovers(table):
         advice = "If a failover takes longer than the faults lasted, set --failover-deadline"
         yield Reason("no-failover", f"{settings.marker} never moved to another pod when {leader} failed. {advice}")
-    elif settings.marker_type == "label" and not table.run.applications:
+    elif settings.marker_type == "label" and not has_applications(table.run):
         message = (
             f"{leader} has {settings.marker} as it did before its last failure, so the label may be stale, and does "
             "not prove that the cluster recovered; add --application to send requests to the cluster"

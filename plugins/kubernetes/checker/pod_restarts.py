@@ -20,11 +20,12 @@ from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.kubernetes.checker import kubelet
 from onethrone.plugins.kubernetes.checker.kubelet import ContainerRun
 from onethrone.plugins.kubernetes.checker.kubelet_op import TEMPORARY_VOLUMES, KubeletProbe
+from onethrone.plugins.kubernetes.checker.run_part import is_on_kubernetes
 
 PROBE_KILL = ViolationType(
     code="probe-kill",
     levels=ALWAYS_WARNING,
-    requires=Requirement(lambda table, _: table.run.kubernetes, "the run was not on Kubernetes"),
+    requires=Requirement(lambda table, _: is_on_kubernetes(table.run), "the run was not on Kubernetes"),
     severity="medium",
     title="a probe killed a running server",
     impact=lambda of: f"A Kubernetes probe killed the running server in {of.servers}",
@@ -161,7 +162,7 @@ def _recovered_by(table: Table) -> int:
 
 def describe(table: Table) -> list[str]:
     """Returns clauses that sum up what Kubernetes did to the pods. The list is empty for a run without Kubernetes."""
-    if not table.run.kubernetes:
+    if not is_on_kubernetes(table.run):
         return []
     pods = kubelet.pods(table)
     waits = [table.when("restarting", of=host).recorded - kubelet.held(table, host, "recorded") for host in pods]

@@ -10,10 +10,11 @@ from onethrone.checker.model.results import format_duration, seconds
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.kubernetes.checker import pod_startup
 from onethrone.plugins.kubernetes.checker.pod_startup import Obstacle
+from onethrone.plugins.kubernetes.checker.run_part import is_on_kubernetes
 
 POD_STUCK = ViolationType(
     code="pod-stuck",
-    requires=Requirement(lambda table, _: table.run.kubernetes, "the run was not on Kubernetes"),
+    requires=Requirement(lambda table, _: is_on_kubernetes(table.run), "the run was not on Kubernetes"),
     severity="high",
     title="a pod's manifests kept it from coming back",
     impact=lambda of: f"The manifests kept {of.servers} from coming back",

@@ -35,7 +35,7 @@ from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.leases.checker.candidates import lease_of
-from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, servers_used_by
+from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, candidates_of, servers_used_by
 
 GRAY_LINKS = ("degraded", "names")
 
@@ -83,10 +83,10 @@ def _peers(now: Conditions, host: str, *kinds: str) -> Hosts:
 
 def _gray(run: RunOp, now: Conditions) -> Hosts:
     """Returns the candidates that are slowed or have a degraded link, but are neither down nor fully isolated."""
-    needed = {*(now.voters or run.candidates), *run.services}
+    needed = {*(now.voters or candidates_of(run)), *run.services}
     return frozenset(
         host
-        for host in set(run.candidates) - now.hosts("down")
+        for host in set(candidates_of(run)) - now.hosts("down")
         if host in now.hosts(*SLOWING) or _peers(now, host, *GRAY_LINKS) & needed
         if not now.voters or now.voters - _peers(now, host, "drops")
     )
@@ -100,7 +100,7 @@ def _able(run: RunOp, now: Conditions, store: Hosts) -> Hosts:
         used = store if uses is None else store.intersection(uses)
         return bool(used) and not used.union(run.services) & _peers(now, host, "drops")
 
-    healthy = frozenset(run.candidates) - now.hosts(*ON_HOSTS, "stopping", "unknown") - _gray(run, now)
+    healthy = frozenset(candidates_of(run)) - now.hosts(*ON_HOSTS, "stopping", "unknown") - _gray(run, now)
     return frozenset(filter(reaches_store, healthy)) if now.voters else healthy
 
 
@@ -155,7 +155,7 @@ def backoffs(table: Table, faults: View, host: str) -> Intervals:
     A backoff lasts as long as the disruption did, up to `BACKOFF_MAX_NS`. If there is a lock service, the partitions of
     other candidates do not count. In the best case (`faults` is "may"), a longer backoff counts if it was measured.
     """
-    near = {host, *(table.run.voters or table.run.candidates), *table.run.services}
+    near = {host, *(table.run.voters or candidates_of(table.run)), *table.run.services}
     causes = [extent.seen(faults) for fact, extent in table.rows("drops") if {fact.host, fact.peer} <= near]
     causes.append(Intervals(serving(table, faults).gaps(min((op.time for op in table.events[:1]), default=0), FOREVER)))
     disrupted = union(causes)
@@ -194,7 +194,7 @@ def _unneeded_addresses(table: Table) -> frozenset[str]:
     if not run.voters or not all(run.ensemble[host].address for host in run.voters):
         return frozenset()
     # The old address of a host that moved may now belong to the lock service.
-    candidates = set(run.candidates) - {host for fault in table.faults for host in fault.value.moved}
+    candidates = set(candidates_of(run)) - {host for fault in table.faults for host in fault.value.moved}
     needed = {entry.address for host, entry in (run.ensemble | run.services).items() if host not in candidates}
     return frozenset(entry.address for entry in run.ensemble.values() if entry.address and entry.address not in needed)
 

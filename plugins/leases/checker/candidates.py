@@ -19,13 +19,14 @@ from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.plugins.leases.checker.ops import Want, WorkReport
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
+from onethrone.plugins.leases.checker.run_part import LeaseTerms, candidates_of, lease_terms
 
 
 def lease_of(table: Table) -> LeaseTerms:
     """Returns the lease settings of the run, which must have a lease."""
-    assert table.run.lease is not None
-    return table.run.lease
+    lease = lease_terms(table.run)
+    assert lease is not None
+    return lease
 
 
 def earliest(op: Op) -> int:
@@ -44,9 +45,9 @@ def link(table: Table, one: str, other: str, *kinds: str) -> Extent:
 
 def facts(table: Table) -> Rows:
     """Yields the facts `working`, `isolated` and `loses-data`, or nothing in a run without a lease."""
-    if (lease := table.run.lease) is None:
+    if (lease := lease_terms(table.run)) is None:
         return
-    for host in table.run.candidates:
+    for host in candidates_of(table.run):
         yield Fact("working", host), _working(table.by_host("act")[host], lease.probed)
         dropped_links = [link(table, host, server, "drops") for server in table.run.voters]
         yield Fact("isolated", host), Extent(*(reduce(and_, views) for views in zip(*dropped_links, strict=True)))

@@ -34,7 +34,7 @@ from onethrone.plugins.leases.checker.access import access, expected_able
 from onethrone.plugins.leases.checker.candidates import lease_of, link
 from onethrone.plugins.leases.checker.gaps import failover_gaps, lock_service_gap
 from onethrone.plugins.leases.checker.leaderships import NEVER_MOVED, has_moved
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
+from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE, candidates_of, lease_terms
 
 LEADER_FATES = ("stopped", "paused", "isolated")
 """What a fault can have done to the old leader. A finding records it as a number, such as `leader_isolated`."""
@@ -136,7 +136,7 @@ def _report_violation(table: Table, findings: Findings, wait: GapPiece) -> None:
 
 def _fate_of_leader(table: Table, leader: str, wait: GapPiece) -> str | None:
     """Returns the old leader's certain state at the missed deadline: "stopped", "paused", "isolated", or else None."""
-    time, peers = wait.overdue_at, set(table.run.voters or table.run.candidates) - {leader}
+    time, peers = wait.overdue_at, set(table.run.voters or candidates_of(table.run)) - {leader}
     if time in table.when("down", of=leader).sure:
         return "stopped"
     if time in table.when("paused", of=leader).sure:
@@ -148,12 +148,12 @@ def _fate_of_leader(table: Table, leader: str, wait: GapPiece) -> str | None:
 
 def describe_unenforced(run: RunOp) -> str | None:
     """Returns a remark that a lease test's failover deadline is not enforced and how to change that, or else None."""
-    if run.lease is None or GUARANTEE.name not in run.unchecked:
+    if (lease := lease_terms(run)) is None or GUARANTEE.name not in run.unchecked:
         return None
     why = run.why.get(GUARANTEE.name) if isinstance(run.why, dict) else None
     because = f", because {why}" if why else ""
     return (
-        f"the failover deadline of {run.lease.failover_deadline_s:g} s is not enforced{because}; "
+        f"the failover deadline of {lease.failover_deadline_s:g} s is not enforced{because}; "
         "to enforce one, use --failover-deadline"
     )
 

@@ -36,6 +36,7 @@ from onethrone.plugins.leases.checker.access import (
 )
 from onethrone.plugins.leases.checker.allowances import assumed_lease, clock_faults
 from onethrone.plugins.leases.checker.candidates import lease_of
+from onethrone.plugins.leases.checker.run_part import candidates_of
 
 GRAY_RIVAL_LEASES = 2
 """The extra time, in leases, to allow while a degraded candidate may win the lease."""
@@ -53,7 +54,7 @@ class FailoverGap(Gap):
     def peers(self, table: Table) -> frozenset[str]:
         """Returns the lock service, and the able candidate that DNS faults delay the least."""
         run, able = table.run, access(table, "sure").at(self.since).able
-        choices = [frozenset([host, *(run.voters or run.candidates)]) for host in sorted(able)]
+        choices = [frozenset([host, *(run.voters or candidates_of(run))]) for host in sorted(able)]
         return min(choices, key=lambda hosts: dns.allowances(table, hosts).within(*self.span).length_ns, default=NOBODY)
 
 
@@ -138,7 +139,9 @@ def _not_ready(table: Table, gap: FailoverGap, faults: View) -> Intervals:
 
 
 def _why_not_ready(table: Table, gap: FailoverGap) -> Reason | None:
-    return TCP_BACKOFF if any(gap.since in measured_backoffs(table, host) for host in table.run.candidates) else None
+    return (
+        TCP_BACKOFF if any(gap.since in measured_backoffs(table, host) for host in candidates_of(table.run)) else None
+    )
 
 
 def _skew_at_renewal(table: Table, gap: FailoverGap, is_known: bool) -> Intervals:

@@ -21,6 +21,7 @@ from onethrone.checker.model.results import seconds
 from onethrone.plugins.leases.checker.access import access, expected_able, failover_possible
 from onethrone.plugins.leases.checker.candidates import lease_of, link
 from onethrone.plugins.leases.checker.leaderships import leaderships, working
+from onethrone.plugins.leases.checker.run_part import candidates_of
 from onethrone.plugins.leases.checker.store_failovers import store_failovers
 
 FOLDED_MAX_NS = 30 * 10**9
@@ -62,7 +63,7 @@ def stats(table: Table) -> dict[str, Any]:
     if count := sum(failover.time in observed(table) for failover in store_failovers(table)):
         entries["store_failovers"] = count
     for since, _ in observed(table):
-        started_at = min([since, *(op.time for op in table.ops("started") if op.process in table.run.candidates)])
+        started_at = min([since, *(op.time for op in table.ops("started") if op.process in candidates_of(table.run))])
         longest = max(_without_leader(table), key=lambda span: span[1] - span[0], default=(0, 0))
         entries |= outage_stats(since - started_at, longest)
     return entries | {"account_s": {state: seconds(times.length_ns) for state, times in _time_breakdown(table).items()}}
@@ -113,7 +114,7 @@ def _is_failover(table: Table, first: Op) -> bool:
 def _disabled(table: Table, host: str) -> Intervals:
     """Returns when verified faults degraded a candidate, or kept it from holding the lease."""
     isolated = NEVER if table.run.voters else ALWAYS
-    for rival in set(table.run.candidates) - {host}:
+    for rival in set(candidates_of(table.run)) - {host}:
         isolated &= link(table, host, rival, *ON_LINKS).sure
     gray = access(table, "sure").where(lambda now: host in now.gray)
     return isolated | gray | expected_able(table).where(lambda able: host not in able)

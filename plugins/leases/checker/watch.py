@@ -72,7 +72,7 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.plugins.leases.checker.access import Access, backoffs, best_possible_access, ready_at
 from onethrone.plugins.leases.checker.candidates import lease_of
 from onethrone.plugins.leases.checker.lease_stats import FOLDED_MAX_NS
-from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, lease_terms
+from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, candidates_of, lease_terms
 
 UNNOTICED = 1.5
 """How long to watch a holder that may have lost the lease without noticing, in leases."""
@@ -179,7 +179,7 @@ class LeaseFailoverWatch(Watch):
     def _backoff_ns(self) -> int:
         """Returns how long after the last nemesis step a candidate may still be backing off."""
         table = self._live.table
-        spans = (span for host in table.run.candidates for span in backoffs(table, "may", host).within(0, FOREVER))
+        spans = (span for host in candidates_of(table.run) for span in backoffs(table, "may", host).within(0, FOREVER))
         return min(max([0, *(until - self._live.step_at for _, until in spans)]), BACKOFF_MAX_NS)
 
     def _open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
@@ -338,7 +338,7 @@ class LeaseFailoverWatch(Watch):
         needed_ns = STABLE * lease_ns
         if _targets(fault for fault in sat_out if fault.until >= table.faults[-1].since) & {holder.host, *run.voters}:
             needed_ns = max(lease_ns, min(_fast_deadline_ns(table), UNNOTICED * lease_ns))
-        started_at = max((op.time for op in table.ops("started") if op.process in run.candidates), default=0)
+        started_at = max((op.time for op in table.ops("started") if op.process in candidates_of(run)), default=0)
         booted_at = min(started_at, self._since + RESTART_NS) + (self._boot_ns or 0)
         steady_at = max(self._since, holder.since_ns) + needed_ns
         if sat_out:
@@ -386,7 +386,7 @@ def _silent_until(fault: RecordedFault) -> float:
 
 def _fast_deadline_ns(table: Table) -> int:
     """Returns the failover deadline for the timeouts in use, which is the shortened deadline if there is one."""
-    return (table.run.at_fast_deadlines().lease or lease_of(table)).failover_deadline_ns
+    return (lease_terms(table.run.at_fast_deadlines()) or lease_of(table)).failover_deadline_ns
 
 
 class LeaseDelays(RecoveryCondition):

@@ -19,7 +19,7 @@ from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
+from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
 from onethrone.plugins.leases.runs.deployment import LeaseDeployment
 from onethrone.plugins.leases.runs.first_work import await_first_work
@@ -92,7 +92,9 @@ class LeaseRules:
     def leader_timeout_s(self, run: RunOp) -> float:
         """Returns the seconds for the lock service to start, an old lease to expire, and a candidate to take over."""
         store_s = (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
-        return store_s + PAST_DEADLINE * (self._lease.duration_s + (run.lease or self._lease).failover_deadline_s)
+        return store_s + PAST_DEADLINE * (
+            self._lease.duration_s + (lease_terms(run) or self._lease).failover_deadline_s
+        )
 
     def describe_end(self, monitor: ClusterMonitor) -> str | None:
         """Returns None, because the lock service's epochs are of no interest."""

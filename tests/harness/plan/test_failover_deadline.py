@@ -15,6 +15,7 @@ from onethrone.harness.plan.options import Options
 from onethrone.harness.plan.schema import ensemble_of, system_of
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
+from onethrone.plugins.leases.checker.run_part import lease_terms
 from onethrone.plugins.leases.systems import stores
 from tests.checker.lease_builder import LeaseHistoryBuilder
 
@@ -42,8 +43,9 @@ def test_in_a_lock_test_the_deadline_is_for_the_candidates() -> None:
     lock_test = {"store": "postgres", "candidate": "sleep 1", "latency_s": 0.01}
     usual, stated = run_op(**lock_test), run_op(**lock_test, failover_deadline_s=7)
     assert ("failover" in usual.unchecked, "failover" in stated.unchecked) == (True, False)
-    assert stated.lease is not None
-    assert (stated.lease.failover_deadline_s, stated.lease.is_deadline_stated) == (7, True)
+    lease = lease_terms(stated)
+    assert lease is not None
+    assert (lease.failover_deadline_s, lease.is_deadline_stated) == (7, True)
     assert stated.deadlines == usual.deadlines
 
 

@@ -11,6 +11,7 @@ from onethrone.harness.plan.option_steps import PlanRequest
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugins.applications.checker.run_part import application_services, proxies_of
 from onethrone.plugins.applications.plan.schema import ApplicationPlan
 
 COMPOSE = """
@@ -37,5 +38,5 @@ def test_a_proxy_is_neither_a_part_of_the_application_nor_in_front_of_it(tmp_pat
             hosts=HostsPlan(make="lab:3"),
         ).replace(applications=(application,))
         run = parse_run(run_op_value(plan, system_of(plan), ensemble_of(plan)))
-    assert run.proxies == ["pool"]
-    assert sorted(run.application_services) == ["api", "orders"]
+    assert proxies_of(run) == ["pool"]
+    assert sorted(application_services(run)) == ["api", "orders"]

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.results.run_op import run_of
+from onethrone.plugins.leases.checker.run_part import lease_terms
 from tests.support.lab_runs import onethrone
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.leases]
@@ -71,4 +72,7 @@ def test_an_overlap_of_a_fast_run_comes_back_at_the_users_own_lease(tmp_path: Pa
     suspected = variant["suspected"]
     assert (suspected["codes"], suspected["repeated"], suspected["came_back"]) == (["overlap"], 1, 1)
     fast, repeat = (run_of(next(campaign.glob(f"runs/{name}/*/*Z"))) for name in ("h00001", "h00002"))
-    assert [(run.speedup, run.lease.duration_s) for run in (fast, repeat) if run and run.lease] == [(1.5, 2), (1, 3)]
+    assert [(run.speedup, lease.duration_s) for run in (fast, repeat) if run and (lease := lease_terms(run))] == [
+        (1.5, 2),
+        (1, 3),
+    ]
