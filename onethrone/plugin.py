@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from onethrone.declarations.systems import InstalledFile, SystemLoader
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
     from onethrone.harness.campaign.jobs.remote import WorkerCluster
+    from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.hosts.provision.interface import Provisioner
     from onethrone.harness.plan.key_files import KeyFiles
     from onethrone.harness.plan.option_steps import OptionSteps
@@ -88,6 +89,8 @@ class Campaigning:
     Most plug-ins need none of it. Their plan keys, options, faults and guarantees work there as they do in one run.
     """
 
+    planning: Loader[CampaignPlanning] | None = None
+    """How a campaign is planned and forecast."""
     counting: Loader[CampaignCounting] | None = None
     """What a campaign records about each run."""
     series: Loader[SeriesRules] | None = None

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain, product
+from itertools import product
 from pathlib import Path
 from typing import Any, cast
 
@@ -26,6 +26,7 @@ from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.model.levels import NO_POLICY
 from onethrone.checker.text.plural import join_with_and
+from onethrone.declarations.options import PluginOption
 from onethrone.harness import HarnessError, Option, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
@@ -33,8 +34,11 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.remote import cluster_noun, worker_cluster
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import url_of
-from onethrone.harness.campaign.planning import fast_targets, forecast, hints, time_limits
+from onethrone.harness.campaign.planning import fast_targets, forecast, hints, plugin_options, time_limits
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.extension import (
+    target_traits,
+)
 from onethrone.harness.campaign.planning.first_runs import CannotStart, FailedBoot
 from onethrone.harness.campaign.planning.plan import PLAN
 from onethrone.harness.campaign.planning.plan_template import TEMPLATE, short_plan
@@ -54,12 +58,12 @@ from onethrone.harness.cli.options import (
     with_system,
 )
 from onethrone.harness.hosts.provision import registry as provisioners
-from onethrone.harness.plan import option_steps, system_option, toml_document, trust, warning_policy
+from onethrone.harness.plan import key_files, option_steps, system_option, toml_document, trust, warning_policy
 from onethrone.harness.plan.checks import MIN_PARTICIPANTS, MIN_REPLICATED, limit_problems, raise_option_problems
 from onethrone.harness.plan.file import copy_system, seed_in
 from onethrone.harness.plan.option_steps import PlanRequest
-from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, LimitsPlan, Options, TimePlan
-from onethrone.harness.plan.platform import refuse_other_hosts
+from onethrone.harness.plan.options import HOSTS_HELP, OPTIONS, LimitsPlan, Options, TimePlan, plugin_keywords
+from onethrone.harness.plan.platform import platform_traits, refuse_other_hosts
 from onethrone.harness.plan.schema import HostsPlan, Plan, replica_sizes, usual_hosts
 from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results.best_effort import warn_on_error
@@ -73,15 +77,11 @@ from onethrone.harness.util.process import exit_codes, signals
 from onethrone.harness.util.terminal.progress import Progress, current
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.generator import MIN_DURATION_S
-from onethrone.plugins.applications.plan import files as application_files
-from onethrone.plugins.applications.plan import options as application_options
-from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
-from onethrone.plugins.leases import candidate_options
 
 DEFAULT = Path("campaign.toml")
 _LIMIT_OPTIONS = ("failover_deadline_s", "max_lost_writes", "max_loss_window_s", "max_two_primaries_s")
-_TARGET_OPTIONS = ("application", "settings", *_LIMIT_OPTIONS)
-"""The options that apply to every target."""
+_TARGET_OPTIONS = ("plugins", "settings", *_LIMIT_OPTIONS)
+"""The core's options that apply to every target."""
 _NAME_YOUR_SYSTEM = (
     "Name the system to test, as in `onethrone campaign --system etcd --for 8h`. Add --init to write a plan that you "
     "can edit.\n"
@@ -95,8 +95,8 @@ class _Options:
 
     path: Path | None
     systems: tuple[str, ...]
-    has_candidate: bool
-    """Whether `systems` is the temporary system file of --candidate."""
+    has_generated_system: bool
+    """Whether `systems` is a temporary system file that was made from other options."""
     length_s: float | None
     hosts: tuple[str, ...]
     jobs: int | None
@@ -127,9 +127,14 @@ class _Options:
         return tables
 
     @property
+    def for_targets(self) -> list[PluginOption]:
+        """The given options of plug-ins that apply to every target."""
+        return plugin_options.given(self.run_options, "target")
+
+    @property
     def changes_targets(self) -> bool:
-        """True if one of `_TARGET_OPTIONS` was given."""
-        return any(keyword in _TARGET_OPTIONS for keyword in self.run_options)
+        """True if an option applies to every target."""
+        return bool(self.for_targets) or any(keyword in _TARGET_OPTIONS for keyword in self.run_options)
 
     @property
     def has_limits(self) -> bool:
@@ -154,6 +159,8 @@ class _Options:
             "time": {key: value for key, value in times.items() if value} or None,
             "hosts": {key: value for key, value in hosts.items() if value} or None,
         }
+        if added := plugin_options.given(self.run_options, "campaign"):
+            keys = plugin_options.with_keys(keys, plugin_options.applied(Plan(), self.run_options), added)
         return {key: value for key, value in keys.items() if value is not None}
 
 
@@ -169,8 +176,8 @@ class _Options:
     "system file, or a plug-in as MODULE:CLASS. Several systems take turns.",
 )
 @flags(
-    "application",
-    *candidate_options.KEYWORDS,
+    "plugins",
+    *plugin_keywords("campaign"),
     settings="Change a setting of every --system. To change only one system, write --system NAME/KEY=VALUE.",
 )
 @click.option(
@@ -196,7 +203,6 @@ class _Options:
     "ssh_config",
     "start_timeout_s",
     *SAFETY,
-    "allow_context",
     *_LIMIT_OPTIONS,
     *POLICY,
     time_limit_s="The length of each run. Default: 120 s, or longer for systems with slow failovers.",
@@ -237,12 +243,13 @@ def campaign(options: Options, systems: tuple[str, ...], **values: Any) -> int:
       # Continue after Ctrl-C, a crash or a reboot
       onethrone campaign --resume
     """
-    has_candidate = "candidate" in options
-    if candidate_options.keywords_in(options):
-        # This also removes the options that went into the system file, or --pypi would be taken for an application's.
+    has_generated_system = False
+    if plugin_options.describes_system(options):
+        has_generated_system = not systems
+        # This also removes the options that went into the system file, or another plug-in would take them for its own.
         options = with_system(options | {"system": ",".join(systems)})
         systems = (str(options.pop("system")),)
-    given = _Options(systems=systems, has_candidate=has_candidate, run_options=options, **values)
+    given = _Options(systems=systems, has_generated_system=has_generated_system, run_options=options, **values)
     _check_options(given)
     _check_hosts(given)
     if given.init:
@@ -265,8 +272,11 @@ def _check_options(options: _Options) -> None:
             "--init cannot be combined with --max-down or --never",
             remedy="Write the plan first, then set max_down and never under [hosts].",
         )
-    if options.resume and "application" in options.run_options:
-        raise UsageError("--resume cannot change a campaign's applications", remedy="Remove --application.")
+    if options.resume and options.for_targets:
+        option = options.for_targets[0]
+        raise UsageError(
+            f"--resume cannot change a campaign's {option.key}", remedy=f"Remove {Option(option.keyword)}."
+        )
     if options.resume and (options.systems or options.changes_targets or shaping):
         raise UsageError(
             "--resume cannot change a campaign's systems, limits, hosts or seeds",
@@ -304,7 +314,7 @@ def _start(options: _Options) -> int:
     """Plans and runs a new campaign, or only prints its forecast with --dry-run. Returns the exit code."""
     with _ending_in_time(options.length_s, options.started_at):  # this may boot a Compose file
         plan = plans.with_limits(_new_plan(options), limits_of(options.run_options))
-    option_steps.refuse_unused(Plan().replace(kubernetes=plan.kubernetes), options.run_options)
+    option_steps.refuse_unused(plan, options.run_options)
     _check_ensembles(plan, options)
     plan = warning_policy.with_options(plan, options.run_options)
     plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options))
@@ -319,7 +329,7 @@ def _start(options: _Options) -> int:
     progress = Progress(quiet=options.quiet)
     progress.hold_clock()  # times count from the start of the campaign itself
     progress.announce(_opening(plan))
-    for notice in dict.fromkeys(chain(*(application_options.notices(target.applications) for target in plan.targets))):
+    for notice in hints.notices(plan):
         progress.announce(notice)
     for hint in hints.for_campaign(plan):
         progress.announce(hint)
@@ -374,8 +384,8 @@ def _opening(plan: plans.CampaignPlan) -> str:
     names = dict.fromkeys(plans.system_label(target.system_name) for target in plan.targets)
     own = [hosts for hosts in dict.fromkeys(plan.hosts.ensembles) if not provisioners.parse(hosts).provisioned]
     hosts = f" on {join_with_and(own)}" if own else ""
-    if plan.kubernetes.enabled:
-        hosts = f" on the Kubernetes context {plan.kubernetes.context}"
+    if plan.platform.location:
+        hosts = f" on {plan.platform.location}"
     return f"testing {join_with_and(list(names))}{hosts} for {durations.text(plan.length_s)}"
 
 
@@ -436,7 +446,7 @@ def _resume(options: _Options) -> int:
 def _print_forecast(expected: forecast.Forecast, as_json: bool, speeds: Sequence[str] = ()) -> int:
     """Prints what a campaign would test, followed by the notes on speedups in `speeds`. Returns exit code 0."""
     lines = [*forecast.describe(expected, verbose=current().verbose), *speeds]
-    click.echo(msgspec.json.encode(expected).decode() if as_json else "\n".join(lines))
+    click.echo(forecast.to_json(expected) if as_json else "\n".join(lines))
     return exit_codes.PASSED
 
 
@@ -449,7 +459,7 @@ def _resumed_plan(folder: Path, options: _Options) -> plans.CampaignPlan:
 
     path = folder / PLAN
     trusted = trust.Trust("trust" in options.run_options)
-    plan = plans.load(path, trusted, resumed=folder, with_pods=partial(_with_pods, options, path))
+    plan = plans.load(path, trusted, resumed=folder, find_hosts=partial(_with_provided_hosts, options, path))
     plan = plans.with_limits(plan, limits_of(options.run_options))
     if options.dry_run:
         return plan
@@ -479,13 +489,13 @@ def _new_plan(options: _Options) -> plans.CampaignPlan:
         )
     trusted = trust.Trust("trust" in options.run_options)
     path = options.path or DEFAULT
-    describe, find_pods = partial(_prepared_system, options), partial(_with_pods, options, path)
+    describe, find_hosts = partial(_prepared_system, options), partial(_with_provided_hosts, options, path)
     changes = options.plan_keys()
     if seed_in(path, "campaign plan") is None:
         changes = new_seed | changes
     change_target = partial(_changed_target, options) if options.changes_targets else None
     return plans.load(
-        path, trusted, changes=changes, change_target=change_target, describe=describe, with_pods=find_pods
+        path, trusted, changes=changes, change_target=change_target, describe=describe, find_hosts=find_hosts
     )
 
 
@@ -497,20 +507,23 @@ def _changed_target(options: _Options, table: Document) -> Document:
         run = toml_document.decode({key: table[key] for key in ("system",) if key in table}, Plan, problems)
         if not problems:  # otherwise loading the plan reports them, with their lines
             changed["system"] = _target_table(with_settings(run, options.changes), [])["system"]
-    if "application" in options.run_options:
-        applications = application_options.given_applications(options.run_options) or ()
-        changed["applications"] = [application.original for application in applications]
+    if "plugins" in options.run_options:
+        changed["plugins"] = list(options.run_options["plugins"])
+    if options.for_targets:
+        run = plugin_options.applied(Plan(), options.run_options)
+        changed = plugin_options.with_keys(changed, run, options.for_targets)
     return changed
 
 
-def _with_pods(options: _Options, path: Path, run: Plan) -> Plan:
-    """Returns the Kubernetes plan from `path` with its pods as hosts. Raises UsageError, also for missing consent."""
+def _with_provided_hosts(options: _Options, path: Path, run: Plan) -> Plan:
+    """Returns the plan from `path` with its platform's hosts. Raises UsageError, also for missing consent."""
     if options.hosts:
         refuse_other_hosts(run)
     if options.scheduler or (options.jobs or 1) > 1:
         option = "--scheduler" if options.scheduler else "--jobs"
         raise UsageError(
-            "a campaign on Kubernetes does one run at a time, from this machine", remedy=f"Remove {option}."
+            f"a campaign on {platform_traits(run).title} does one run at a time, from this machine",
+            remedy=f"Remove {option}.",
         )
     resources = click.get_current_context().with_resource(ExitStack())
     return option_steps.with_hosts(run, PlanRequest(options.run_options, resources, current(), options.dry_run, path))
@@ -521,7 +534,7 @@ def _prepared_system(options: _Options, system: str, times: TimePlan) -> str:
 
     `times` is the `[time]` table of the campaign's plan. Raises UsageError.
     """
-    if options.length_s and options.length_s < MIN_DURATION_S and registry.is_compose(system):
+    if options.length_s and options.length_s < MIN_DURATION_S and target_traits(system).boots_first:
         raise UsageError(f"--for {durations.text(options.length_s)} is too short for a single run", remedy="Try 10m.")
     from_plan = {"start_timeout_s": times.boot_limit_s, "time_limit_s": times.limit_s}
     run_options = {
@@ -530,8 +543,11 @@ def _prepared_system(options: _Options, system: str, times: TimePlan) -> str:
     return prepare_system(system, cast(Options, from_plan | run_options))
 
 
-def _document(options: _Options) -> Document:
-    """Returns the campaign plan that --system and the other options describe, as if it were parsed from TOML."""
+def _document(options: _Options, folder: Path | None = None) -> Document:
+    """Returns the campaign plan that --system and the other options describe, as if it were parsed from TOML.
+
+    `folder` is where --init will save it.
+    """
     ensembles = [ensemble for text in options.systems for ensemble in system_option.ensembles(text)]
     runs = [with_settings(system_option.with_ensemble(Plan(), ensemble), options.changes) for ensemble in ensembles]
     specs = [provisioners.parse(hosts) for hosts in options.hosts]
@@ -548,13 +564,21 @@ def _document(options: _Options) -> Document:
     for run, target in zip(runs, targets, strict=True):
         limited = run.replace(limits=limits, hosts=HostsPlan(make=f"lab:{min(target['servers'])}"))
         raise_option_problems(limit_problems(limited), _LIMIT_OPTIONS)
-    if applications := application_options.given_applications(options.run_options):
-        for run, target in zip(runs, targets, strict=True):
-            hosts_plan = HostsPlan(make=f"lab:{min(target['servers'])}")
-            application_options.check_given(run.replace(applications=applications, hosts=hosts_plan))
-            target["applications"] = [application.original for application in applications]
+    targets = [_with_plugin_keys(options, run, target, folder) for run, target in zip(runs, targets, strict=True)]
     keys |= msgspec.to_builtins(warning_policy.overridden(NO_POLICY, options.run_options))
     return {"name": name, "length": "8h", **keys, "hosts": hosts, "targets": targets}
+
+
+def _with_plugin_keys(options: _Options, run: Plan, table: Document, folder: Path | None) -> Document:
+    """Returns a new target's table with the keys that the plug-ins' options set. Raises UsageError."""
+    if "plugins" in options.run_options:
+        table = table | {"plugins": list(options.run_options["plugins"])}
+    if not options.for_targets:
+        return table
+    run = plugin_options.applied(run.replace(hosts=HostsPlan(make=f"lab:{min(table['servers'])}")), options.run_options)
+    for steps in option_steps.steps_for(options.run_options):
+        steps.completed(run, options.run_options)  # only for its errors, which name the option instead of the plan
+    return plugin_options.with_keys(table, run, options.for_targets, folder) if run.parts else table
 
 
 def _target_table(run: Plan, sizes: list[int]) -> Document:
@@ -580,7 +604,7 @@ def _usual_sizes(run: Plan) -> list[int]:
 def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans.CampaignPlan]:
     """Creates the folder of a new campaign, and saves its plan there. Raises UsageError.
 
-    Returns the folder and the saved plan, which refers to the campaign's own copies of candidates and Compose files.
+    Returns the folder and the saved plan, which refers to the campaign's own copies of the user's files.
     """
     from onethrone.harness.results import folder as folders
 
@@ -588,10 +612,10 @@ def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans
     try:
         (run_folder.path / "runs").mkdir()
         targets = tuple(_with_copy(target, run_folder.path / "systems" / target.name) for target in plan.targets)
-        kubernetes = kubernetes_copies.with_copies(plan.kubernetes, run_folder.path)
-        plan = msgspec.structs.replace(plan, targets=targets, kubernetes=kubernetes)
+        parts = key_files.with_copies(plan.parts, run_folder.path)
+        plan = msgspec.structs.replace(plan, targets=targets, parts=parts)
         trust.write(run_folder.path / PLAN, plan.to_toml())
-        plan = msgspec.structs.replace(plan, kubernetes=kubernetes.with_paths(run_folder.path))
+        plan = msgspec.structs.replace(plan, parts=key_files.with_paths(parts, run_folder.path))
         (run_folder.path / journal.FILE).touch()  # whoever follows a link to a campaign finds its journal
         run_folder.begin()
     except OSError as error:
@@ -603,10 +627,11 @@ def _create_folder(plan: plans.CampaignPlan, results: Path) -> tuple[Path, plans
 def _with_copy(target: plans.Target, folder: Path) -> plans.Target:
     """Copies the user's files of a target into `folder`, and returns the target that uses the copies.
 
-    These are the files of applications, lease tests and Compose systems. Raises OSError.
+    Raises OSError.
     """
-    applications = application_files.with_copies(target.applications, folder, relative=False)
-    target = msgspec.structs.replace(target, applications=applications)
+    # The paths are absolute, because the plan is not saved in `folder`.
+    parts = key_files.with_paths(key_files.with_copies(target.parts, folder), folder.resolve())
+    target = msgspec.structs.replace(target, parts=parts)
     copy = copy_system(target.system, target.system_settings, folder)
     if copy == target.system:
         return target
@@ -728,16 +753,13 @@ def _init(options: _Options) -> int:
     path = options.path or DEFAULT
     text = TEMPLATE.format(path=path)
     if options.systems:
-        if options.has_candidate:
+        if options.has_generated_system:
             options = dataclasses.replace(options, systems=(_copy_next_to_plan(options.systems[0], path),))
         document = _document(options)
         plan = plans.from_document(document, limit_is_option="time_limit_s" in options.run_options)
         plan, _ = fast_targets.with_fast_variants(plan, _speedup(plan, options))
         time_limits.refuse_if_too_short(plan)
-        for target in document["targets"]:
-            if entries := target.get("applications"):
-                target["applications"] = [application_files.relative_to(path.parent, entry) for entry in entries]
-        text = short_plan(document, str(path))
+        text = short_plan(_document(options, path.parent), str(path))
     try:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644)
         with os.fdopen(fd, "w", encoding="utf-8") as file:
@@ -754,7 +776,7 @@ def _init(options: _Options) -> int:
 
 
 def _copy_next_to_plan(system: str, plan: Path) -> str:
-    """Copies the temporary system file of --candidate next to a new plan, and returns its path. Raises UsageError."""
+    """Copies a temporary system file next to a new plan, and returns its path. Raises UsageError."""
     copy = plan.parent / Path(system).name
     for path in (plan, copy):
         if os.path.lexists(path) or copy == plan:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.key_files import KeyFiles
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.rules import PlanRules
@@ -183,10 +184,20 @@ def _events() -> EventSource:
     return SOURCE
 
 
+def _campaign_planning() -> CampaignPlanning:
+    from onethrone.plugins.applications.campaign import ApplicationCampaigns
+
+    return ApplicationCampaigns()
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
-    campaigns=(Campaigning(tests=_regression_tests, series=_series_rules, counting=_campaign_counting),),
+    campaigns=(
+        Campaigning(
+            planning=_campaign_planning, tests=_regression_tests, series=_series_rules, counting=_campaign_counting
+        ),
+    ),
     extends=("dask",),
     offers=(
         Offer("kubernetes", "applications", _services_in_pods),

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 from onethrone.declarations.plan_keys import KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.extension import Offer
-from onethrone.plugin import Planning, Plugin
+from onethrone.plugin import Campaigning, Planning, Plugin
 
 if TYPE_CHECKING:
+    from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.runs.platform import Platform
@@ -59,9 +60,16 @@ def _plan_rules() -> PlanRules:
     return AttachPlanRules()
 
 
+def _campaign_planning() -> CampaignPlanning:
+    from onethrone.plugins.attach.campaign import AttachedCampaigns
+
+    return AttachedCampaigns()
+
+
 PLUGIN = Plugin(
     name="attach",
     summary="Tests servers that are already running.",
+    campaigns=(Campaigning(planning=_campaign_planning),),
     offers=(*(Offer("onethrone.systems", name, partial(_for_systems, name)) for name in _FOR_SYSTEMS),),
     platforms=(PlatformLoaders(_traits, _platform),),
     plan_keys=(PlanKey("attach", _plan_part, in_campaign=None, trust=_TRUST),),

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
-from onethrone.plugin import Planning, Plugin
+from onethrone.plugin import Campaigning, Planning, Plugin
 
 if TYPE_CHECKING:
+    from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.plan.system_inputs import SystemInputs
@@ -77,9 +78,16 @@ def _packing() -> Packing:
     return ComposePacking()
 
 
+def _campaign_planning() -> CampaignPlanning:
+    from onethrone.plugins.compose.campaign import ComposeCampaigns
+
+    return ComposeCampaigns()
+
+
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
+    campaigns=(Campaigning(planning=_campaign_planning),),
     extends=("dask",),
     offers=(
         Offer("onethrone system", "compose", _file_kind),

@@ -11,18 +11,31 @@ from pathlib import Path
 import msgspec
 
 from onethrone.harness import UsageError
+from onethrone.harness.campaign.planning.extension import (
+    CampaignPlanning,
+)
+from onethrone.harness.campaign.planning.plan import Target
 from onethrone.harness.plan import toml_document
+from onethrone.harness.plan.keys import names_in
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
 
-_TARGET_KEYS = ("system", "workload", "guarantees", "applications", "known_limits", "deadlines", "limits")
+_TARGET_KEYS = ("system", "workload", "guarantees", "plugins", "known_limits", "deadlines", "limits")
 _CAMPAIGN_KEYS = ("seed", "time", "fail_on", "accept")
 _NEMESIS_KEYS = ("faults", "heal_after_s", "max_down", "never")
 
 
-def campaign_document(document: Document, path: Path, with_pods: Callable[[Plan], Plan]) -> Document:
+class KubernetesCampaigns(CampaignPlanning):
+    """Plans campaigns on pods."""
+
+    def campaign_document(self, document: Document, path: Path, with_hosts: Callable[[Plan], Plan]) -> Document:
+        """Accepts a run's plan too, and makes the pods the only hosts."""
+        return _on_pods(document, path, with_hosts)
+
+
+def _on_pods(document: Document, path: Path, with_pods: Callable[[Plan], Plan]) -> Document:
     """Returns the campaign plan for the run plan or campaign plan in `path`, with its hosts. Raises UsageError.
 
     `with_pods` checks consent for a run's plan, and fills in its hosts.
@@ -63,7 +76,7 @@ def _from_run(document: Document, run: Plan) -> Document:
         "name": f"{(run.name or 'kubernetes')[:30]}-campaign",
         "heal_after_s": run.nemesis.heal_after_s,
         "hosts": {key: nemesis[key] for key in ("max_down", "never") if key in nemesis},
-        "targets": [{key: document[key] for key in _TARGET_KEYS if key in document}],
+        "targets": [{key: document[key] for key in (*_TARGET_KEYS, *names_in(Target)) if key in document}],
     }
     if run.nemesis.faults:
         campaign["fault_sets"] = {"chosen": list(run.nemesis.faults)}

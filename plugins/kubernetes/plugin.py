@@ -17,6 +17,7 @@ from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
+    from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.key_files import KeyFiles
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.platform import TraitsReader
@@ -202,10 +203,16 @@ def _tracker() -> type[TimelineTracker]:
     return KubeletTracker
 
 
+def _campaign_planning() -> CampaignPlanning:
+    from onethrone.plugins.kubernetes.campaign import KubernetesCampaigns
+
+    return KubernetesCampaigns()
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
-    campaigns=(Campaigning(tests=_regression_tests, series=_series_rules),),
+    campaigns=(Campaigning(planning=_campaign_planning, tests=_regression_tests, series=_series_rules),),
     systems=(Unlisted("labeled", _labeled),),
     system_loaders=(SystemLoader(noun="Kubernetes manifest", refuse=_refuse_as_system),),
     platforms=(PlatformLoaders(_traits, _platform),),

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.plan.system_inputs import SystemInputs
@@ -223,10 +224,16 @@ def _status() -> type[ElectionStatus]:
     return LeaseStatus
 
 
+def _campaign_planning() -> CampaignPlanning:
+    from onethrone.plugins.leases.campaign import LeaseCampaigns
+
+    return LeaseCampaigns()
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
-    campaigns=(Campaigning(series=_series_rules, counting=_campaign_counting),),
+    campaigns=(Campaigning(planning=_campaign_planning, series=_series_rules, counting=_campaign_counting),),
     extends=(
         "known_bugs",
         "bisect",

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 from onethrone.declarations.commands import Subcommand
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
-from onethrone.plugin import Planning, Plugin
+from onethrone.plugin import Campaigning, Planning, Plugin
 
 if TYPE_CHECKING:
+    from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.system_inputs import SystemInputs
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.systems.interface import System
@@ -52,9 +53,16 @@ def _packing() -> Packing:
     return SystemFilePacking()
 
 
+def _campaign_planning() -> CampaignPlanning:
+    from onethrone.plugins.system_files.campaign import SystemFileCampaigns
+
+    return SystemFileCampaigns()
+
+
 PLUGIN = Plugin(
     name="system_files",
     summary="Tests a system that a TOML file describes.",
+    campaigns=(Campaigning(planning=_campaign_planning),),
     extends=("dask",),
     offers=(
         Offer("log formats", "toml", _log_formats),

@@ -7,9 +7,8 @@ The rules:
 
 1.  A variant is as fast as its system allows, unless the plan gives a speedup. A target with its own speedup gets no
     variant. By default, neither does a target that is expected to fail, nor the built-in server.
-2.  Variants run first, and each gets `FAST_TIMES` as much time as its original target. In a lease test, both get the
-    same time. An overlap lasts for a part of the lease, less the fixed delays of the lock service and the candidates,
-    so a short lease hides many overlaps.
+2.  Variants run first, and each gets `FAST_TIMES` as much time as its original target. Both get the same time if the
+    system needs that (`TargetTraits`).
 3.  Every system gets the same share of the machine, so a system with cheap labs gets more of them (`lab_cost`).
 4.  A short campaign is mostly for the variants. An original is left out if one run would take more than half of the
     campaign, or if the first runs of the originals would take more than `ORIGINALS_SHARE_MAX` of the machine.
@@ -27,6 +26,9 @@ from msgspec.structs import replace
 
 from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.extension import (
+    target_traits,
+)
 from onethrone.harness.campaign.planning.plan import NAME_MAX, SHARE_MAX, VIOLATION, CampaignPlan, Target
 from onethrone.harness.plan import checks, speedup
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
@@ -128,7 +130,7 @@ def _with_fair_shares(
     rates = []
     for target in targets:
         parts, machine_s = FAST_TIMES + 1.0, costs[target.name].machine_s
-        original_parts = parts / 2 if registry.is_lease(target.system_name) else 1.0
+        original_parts = parts / 2 if target_traits(target.system_name).needs_normal_timeouts else 1.0
         if target in variants.values():
             parts -= original_parts
         elif variant := variants.get(target.name):

@@ -66,7 +66,7 @@ def in_doubt(plan: CampaignPlan, ensemble: str) -> list[Target]:
     """
     with_fast_variant = {target.fast_variant_of for target in plan.targets}
     targets = [target for target in targets_on(plan, ensemble) if target.name not in with_fast_variant]
-    return [target for target in targets if target.applications or not registry.is_simulated(target.system_name)]
+    return [target for target in targets if target.parts or not registry.is_simulated(target.system_name)]
 
 
 def starting_at_once(plan: CampaignPlan, ensemble: str) -> list[Target]:

@@ -15,17 +15,24 @@ from onethrone.checker import catalog
 from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.text.plural import plural
+from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness.campaign.planning import lab_cost
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.extension import (
+    ForecastPart,
+    planning_of,
+)
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.campaign.planning.run_count import count_runs
 from onethrone.harness.campaign.planning.time_limits import RunLength
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, plugins_of, system_of
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.systems import registry
 from onethrone.harness.util.formats import durations
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
-from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
+from onethrone.parts import encode
 
 
 class TargetForecast(msgspec.Struct, frozen=True):
@@ -44,14 +51,12 @@ class TargetForecast(msgspec.Struct, frozen=True):
     checked: list[str]
     unchecked: dict[str, str]
     """The guarantees that cannot make one of its runs fail, each with the reason."""
-    stores: int | None = None
-    """In a lease test, how many of the servers run the lock service. The others are candidates."""
     uncommon: list[str] = []
     """The fault types in its fault sets that need something that most hosts do not have, such as a power command."""
     lab_cores: float = 0.0
     """The estimated number of cores that one of its labs needs. It is 0 if the target only runs on existing hosts."""
-    applications: list[str] = []
-    """The names of the user's applications that its runs test."""
+    parts: Parts = NO_PARTS
+    """The plug-ins' `ForecastPart`s."""
 
 
 class Forecast(msgspec.Struct, frozen=True):
@@ -92,13 +97,13 @@ def _forecast_target(plan: CampaignPlan, target: Target, runs: int, run_s: float
     """Builds a target's forecast from the given run count and times, and adds its hosts, faults and guarantees."""
     sizes = {ensemble: plans.sizes_on(plan, target, ensemble) for ensemble in plan.hosts.ensembles}
     run = plans.any_run(plan, target)
-    has_lease = registry.is_lease(target.system)
-    election = THROUGH_LEASE if has_lease else AMONG_SERVERS
+    election = system_of(run).profile().election if run else AMONG_SERVERS
+    added = [planning.forecast(run) for planning in planning_of(plugins_of(run))] if run else []
     fault_sets, left_out = _fault_sets(plan, target, run)
     unchecked = run_schedule.untestable(run, system_of(run), ensemble_of(run)).guarantees if run else {}
-    checked = [guarantee for guarantee in catalog.cluster_guarantees_of(election) if guarantee not in unchecked]
-    if not (run and system_of(run).profile().replication):  # Only a primary has failover settings to check.
-        checked = [guarantee for guarantee in checked if guarantee != "settings"]
+    # The `run` op names the plug-ins that will check the run, which may be more than the plan names.
+    plugins = run_op_value(run, system_of(run), ensemble_of(run)).get("plugins", ()) if run else ()
+    checked = [name for name in catalog.cluster_guarantees_of(election, plugins) if name not in unchecked]
     return TargetForecast(
         target.name,
         runs,
@@ -109,9 +114,8 @@ def _forecast_target(plan: CampaignPlan, target: Target, runs: int, run_s: float
         left_out=left_out,
         checked=checked,
         unchecked=unchecked,
-        stores=len(host_names(run)) - len(system_of(run).profile().candidates) if run and has_lease else None,
         uncommon=_uncommon_fault_types(run, set().union(*fault_sets.values())) if run else [],
-        applications=[application.title for application in target.applications or ()],
+        parts=Parts(*filter(None, added)),
     )
 
 
@@ -137,10 +141,10 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
             system, run_schedule.perfect_capabilities(host_names(run), system)
         )
         usual = run_schedule.usual_fault_types(system, plans.can_make_spares(run))
-        if run.kubernetes.enabled:
-            pods = run.kubernetes.pod_traits
-            impossible |= pods.unsupported
-            usual = list(dict.fromkeys([*pods.default_fault_types, *pods.unsupported]))
+        platform = platform_traits(run)
+        impossible |= platform.unsupported_faults
+        if platform.default_fault_types is not None:
+            usual = list(dict.fromkeys([*platform.default_fault_types, *platform.unsupported_faults]))
     unsupported = plans.unsupported_faults(plan, target) | impossible
     wanted = {name: plan.fault_sets[name] or usual for name in plans.fault_sets_of(plan, target)}
     remaining = {
@@ -173,6 +177,12 @@ def _by_reason(reasons: dict[str, str]) -> Iterator[str]:
         yield f"{', '.join(name for name in reasons if reasons[name] == why)}: {why}"
 
 
+def to_json(expected: Forecast) -> str:
+    """Returns the forecast as `--dry-run --json` prints it."""
+    document = msgspec.structs.asdict(expected) | {"targets": [encode(target) for target in expected.targets]}
+    return msgspec.json.encode(document).decode()
+
+
 def summary(target: TargetForecast) -> str:
     """Returns a one-line forecast, such as "etcd: about 400 runs of 60 s on lab:5"."""
     on_hosts = f"about {plural(target.runs, 'run')} of {target.run_s:g} s on {' and '.join(target.hosts)}"
@@ -181,14 +191,12 @@ def summary(target: TargetForecast) -> str:
 
 def _describe_target(target: TargetForecast, verbose: bool) -> Iterator[str]:
     """Yields the lines of `--dry-run` about one target's cluster sizes, fault types and guarantees."""
-    sizes = " or ".join(str(size - (target.stores or 0)) for size in target.servers)
-    size = f"{sizes} servers"
-    if target.stores is not None:
-        size = f"{sizes} candidates, {plural(target.stores, 'lock server')}"
+    parts = [part for part in target.parts if isinstance(part, ForecastPart)]
+    sizes = (part.describe_sizes(target.servers) for part in parts)
+    size = next(filter(None, sizes), f"{' or '.join(map(str, target.servers))} servers")
     faults = plural(len(set().union(*target.fault_sets.values())), "fault type")
     yield f"{size}, {faults}, {plural(len(target.checked), 'guarantee')}"
-    if target.applications:
-        yield f"applications: {', '.join(target.applications)}"
+    yield from (line for part in parts for line in part.lines())
     if target.uncommon:
         yield f"faults that many hosts do not support, and that are skipped there: {', '.join(target.uncommon)}"
     if verbose:

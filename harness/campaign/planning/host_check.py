@@ -25,6 +25,7 @@ from onethrone.harness.campaign.planning.first_runs import FailedBoot
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, fault_sets_of, hosts_of, run_plan, runs_on
 from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.runs import consent
 from onethrone.harness.runs.platform import open_cluster
@@ -43,7 +44,7 @@ def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
 
     Raises UsageError with everything that makes an ensemble unusable, one problem per line.
     """
-    if not plan.kubernetes.enabled:  # `open_cluster` checks the consent for a context
+    if not plan.platform.provides_hosts:  # `open_cluster` checks the consent for such a platform
         consent.check_all(hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
     errors: list[UsageError] = []
     lacking: dict[str, str] = {}
@@ -54,7 +55,7 @@ def check(plan: CampaignPlan, log: Callable[[str], None]) -> dict[str, str]:
             with working(f"checking {ensemble}", usually_s=USUALLY_S):
                 lacking |= _check_ensemble(plan, ensemble, inspected)
         except (UsageError, HostError) as error:
-            where = "[kubernetes]" if plan.kubernetes.enabled else f"[hosts] ensembles: {ensemble}"
+            where = f"[{plan.platform.table}]" if plan.platform.provides_hosts else f"[hosts] ensembles: {ensemble}"
             errors.append(first_runs.with_location(where, error))
     _raise_combined(errors)
     return lacking
@@ -78,7 +79,7 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str, inspected: dict[Hashable,
             with open_cluster(probe, Progress(quiet=True)) as cluster:
                 inspected[key] = {host: cluster.capabilities[host] for host in cluster.servers}
         for run in runs:
-            usual = run.kubernetes.pod_traits.default_fault_types if run.kubernetes.enabled else None
+            usual = platform_traits(run).default_fault_types
             fault_types = run.nemesis.faults or usual or usual_fault_types(system)
             reasons = dict(_unsupported_fault_types(fault_types, inspected[key]))
             if len(reasons) == len(set(fault_types)):

@@ -34,12 +34,28 @@ from msgspec import Meta
 
 from onethrone.checker.model.schema import KnownLimit
 from onethrone.checker.text import synonyms
+from onethrone.extension import NO_PARTS, Parts
 from onethrone.harness import UsageError
+from onethrone.harness.campaign.planning.extension import (
+    planning_of,
+    target_traits,
+)
 from onethrone.harness.hosts import STATE_DIRECTORY
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.interface import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, custom, generated_schedule, run_length, toml_document, trust, warning_policy
+from onethrone.harness.plan import (
+    checks,
+    custom,
+    generated_schedule,
+    key_files,
+    option_steps,
+    run_length,
+    toml_document,
+    trust,
+    warning_policy,
+)
+from onethrone.harness.plan import keys as plan_keys
 from onethrone.harness.plan.file import independent_problems
 from onethrone.harness.plan.hosts import address_problems, host_spec, with_host_spec
 from onethrone.harness.plan.options import (
@@ -56,6 +72,7 @@ from onethrone.harness.plan.options import (
     TimePlan,
     WorkloadPlan,
 )
+from onethrone.harness.plan.platform import PlatformTraits, platform_traits
 from onethrone.harness.plan.schema import (
     HostsPlan,
     Plan,
@@ -74,15 +91,9 @@ from onethrone.harness.systems.interface import SystemSettings
 from onethrone.harness.util.formats import durations, toml
 from onethrone.harness.util.formats.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.nemesis import member_rounds
-from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types, fault_type_hint
+from onethrone.nemesis.faults import FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.node import bugs
-from onethrone.plugins.applications.plan import checks as application_checks
-from onethrone.plugins.applications.plan import files as application_files
-from onethrone.plugins.applications.plan.schema import ApplicationPlan
-from onethrone.plugins.kubernetes.campaign import campaign_document
-from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
-from onethrone.plugins.leases.nemesis.lease_roles import usual_candidate_faults
 
 PLAN = "campaign.toml"
 """The plan in a campaign's folder."""
@@ -170,8 +181,11 @@ class Target(msgspec.Struct, frozen=True):
     workload: WorkloadPlan = WorkloadPlan()
     guarantees: tuple[str, ...] | None = None
     """Custom guarantees to check."""
-    applications: tuple[ApplicationPlan, ...] | None = None
-    """The user's applications, which get requests throughout each run."""
+    plugins: tuple[str, ...] | None = None
+    """Plug-ins to use, even though no other key needs them."""
+    parts: Parts = NO_PARTS
+    """The keys that plug-ins add to each target."""
+    scope: ClassVar[str] = "target"
     known_limits: tuple[KnownLimit, ...] | None = None
     deadlines: DeadlinesPlan = DeadlinesPlan()
     limits: LimitsPlan = LimitsPlan()
@@ -270,7 +284,9 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     """The first seed. Each run uses the next one. Default: a new seed for each campaign."""
     length: str = "8h"
     hosts: HostsSection = HostsSection()
-    kubernetes: KubernetesPlan = KubernetesPlan()
+    parts: Parts = NO_PARTS
+    """The keys that plug-ins add to the campaign as a whole. Every run gets them."""
+    scope: ClassVar[str] = "campaign"
     fault_sets: FaultSets = msgspec.field(default_factory=lambda: {"all": ()})
     """Named lists of fault types. An empty list selects every fault type that the hosts support."""
     targets: tuple[Target, ...] = (Target(),)
@@ -297,6 +313,11 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     def length_s(self) -> float:
         """The campaign's length in seconds. Raises UsageError if `length` is invalid."""
         return seconds_of(self.length, "length")
+
+    @property
+    def platform(self) -> PlatformTraits:
+        """The traits of the platform on which all of its runs take place."""
+        return platform_traits(Plan(parts=self.parts))
 
     def to_toml(self) -> str:
         """Returns the plan as the text of a TOML file."""
@@ -346,25 +367,22 @@ def load(
     changes: Document | None = None,
     change_target: Callable[[Document], Document] | None = None,
     describe: Callable[[str, TimePlan], str] = lambda system, time: system,
-    with_pods: Callable[[Plan], Plan] = lambda run: run,
+    find_hosts: Callable[[Plan], Plan] = lambda run: run,
 ) -> CampaignPlan:
     """Reads and fully validates a plan in order to run it. The keys in `changes` override those in the file.
 
     `change_target` returns the table to use in place of each `[[targets]]` table. `describe` is called with each system
     and the plan's `[time]`, and returns the system to use instead, such as the complete system file for a Compose file.
-    `with_pods` finds the hosts of a Kubernetes plan. See `trust.admit` for the other arguments. Raises UsageError with
+    `find_hosts` asks a platform for its hosts. See `trust.admit` for the other arguments. Raises UsageError with
     all problems, one per line.
     """
     remedy = f"Create a plan with `onethrone campaign --init {path} --system NAME`."
     parsed = toml_document.read(path, CampaignPlan, remedy)
     document = trust.admit(path, parsed, trusted, resumed=resumed)
     _check_needs_no_simulator(document, path)
-    if document.get("attach") and not document.get("kubernetes"):  # the Kubernetes checks have their own error
-        remedy = f"Use `onethrone run --plan {path}`, with a long --time-limit."
-        raise UsageError("a campaign cannot attach to running servers", where=f"{path}: [attach]", remedy=remedy)
     document = _without_old_keys(document)
-    if document.get("kubernetes"):
-        document = campaign_document(document, path, with_pods)
+    for planning in planning_of(plan_keys.owners(key for key, value in document.items() if value)):
+        document = planning.campaign_document(document, path, find_hosts)
     for key, value in (changes or {}).items():
         old = document.get(key)
         document[key] = old | value if isinstance(old, dict) else value
@@ -412,7 +430,7 @@ def from_document(document: Document, path: Path | None = None, *, limit_is_opti
     plan = toml_document.decode(document, CampaignPlan, unreadable)
     if path and plan.hosts.ssh_config:
         plan = with_hosts(plan, ssh_config=str(path.resolve().parent / plan.hosts.ssh_config))
-    plan = _with_applications(plan, path.parent if path else Path(), unreadable)
+    plan = _with_files(plan, path.parent if path else Path(), unreadable)
     plan = _with_defaults(plan, document)
     toml.raise_problems(path or "", [*unreadable, *independent_problems(unreadable, _problems(plan))])
     toml.raise_problems(path or "", list(_too_slow(plan)))
@@ -423,16 +441,23 @@ def from_document(document: Document, path: Path | None = None, *, limit_is_opti
     return plan
 
 
-def _with_applications(plan: CampaignPlan, folder: Path, problems: list[Problem]) -> CampaignPlan:
-    """Returns the plan with its targets' applications loaded. Relative paths are resolved against `folder`.
+def _with_files(plan: CampaignPlan, folder: Path, problems: list[Problem]) -> CampaignPlan:
+    """Returns the plan with the files under the plug-ins' keys loaded. Relative paths are resolved against `folder`.
 
-    Mistakes in the plan are appended to `problems`. Mistakes in an application file raise UsageError.
+    Mistakes in the plan are appended to `problems`. Mistakes in another file raise UsageError.
     """
-    targets = []
-    for number, target in enumerate(plan.targets, 1):
-        applications = application_files.all_loaded(target.applications, folder, problems, f"targets {number}")
-        targets.append(msgspec.structs.replace(target, applications=applications))
-    return msgspec.structs.replace(plan, targets=tuple(targets))
+
+    def loaded(parts: Parts, within: str = "") -> Parts:
+        found: list[Problem] = []
+        parts = key_files.loaded(key_files.with_paths(parts, folder.resolve()), folder, found)
+        problems.extend(problem._replace(within=within) for problem in found)
+        return parts
+
+    targets = tuple(
+        msgspec.structs.replace(target, parts=loaded(target.parts, f"targets {number}"))
+        for number, target in enumerate(plan.targets, 1)
+    )
+    return msgspec.structs.replace(plan, targets=targets, parts=loaded(plan.parts))
 
 
 def with_hosts(plan: CampaignPlan, **keys: object) -> CampaignPlan:
@@ -470,7 +495,7 @@ def local_ensembles(plan: CampaignPlan) -> list[str]:
 
 def with_consent(plan: CampaignPlan) -> CampaignPlan:
     """Returns a copy of the plan that allows fault injection on all of its existing hosts."""
-    if plan.kubernetes.enabled:
+    if plan.platform.provides_hosts:  # such a platform asks for its own consent
         return plan
     specs = [spec_of(plan, ensemble) for ensemble in plan.hosts.ensembles]
     allowed = tuple(name for spec in specs if not spec.provisioned for name in spec.names)
@@ -524,15 +549,9 @@ def _unsupported(plan: CampaignPlan, run: Plan) -> dict[str, str]:
         )
         if not run.hosts.simulated and (why := checks.why_fixed_members(run, system)):
             reasons = dict.fromkeys(member_rounds.MEMBERSHIP_FAULT_TYPES, why) | reasons
-        if system.profile().lease and _has_default_fault_sets(plan):
-            why = "not supported by every candidate program; to try anyway, list it in [fault_sets]"
-            not_for_candidates = [
-                fault_type for fault_type in default_fault_types() if fault_type not in usual_candidate_faults()
-            ]
-            reasons = dict.fromkeys(not_for_candidates, why) | reasons
-    if run.kubernetes.enabled:
-        reasons |= run.kubernetes.pod_traits.unsupported
-    return reasons
+        if _has_default_fault_sets(plan):
+            reasons = dict(target_traits(run.system).opt_in_faults) | reasons
+    return reasons | dict(platform_traits(run).unsupported_faults)
 
 
 def _has_default_fault_sets(plan: CampaignPlan) -> bool:
@@ -570,7 +589,7 @@ def can_make_spares(run: Plan) -> bool:
     """Returns True if spare hosts can be created for this run, to join the cluster in membership changes."""
     return (
         bool(run.hosts.make)
-        and not registry.is_compose(run.system)
+        and not target_traits(run.system).has_fixed_hosts
         and checks.has_changing_members(run, system_of(run))
     )
 
@@ -624,7 +643,9 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         accept=plan.accept,
         deadlines=target.deadlines,
         limits=target.limits,
-    ).replace(kubernetes=plan.kubernetes, applications=target.applications)
+        plugins=target.plugins,
+        parts=plan.parts.including(*target.parts),
+    )
     with suppress(UsageError):  # `checks.problems` reports this error
         return with_host_names_in_never(run)
     return run
@@ -648,7 +669,7 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     for index, (target, table) in enumerate(zip(plan.targets, tables, strict=False)):
         name = _default_name(target, targets) if "system" in table and "name" not in table else target.name
         servers = target.servers if "servers" in table else _default_sizes(plan, target)
-        targets[index] = _with_complete_applications(plan, msgspec.structs.replace(target, name=name, servers=servers))
+        targets[index] = _with_complete_parts(plan, msgspec.structs.replace(target, name=name, servers=servers))
     offered = [plan.fault_sets if "fault_sets" in document else _default_fault_sets(target) for target in targets]
     plan = msgspec.structs.replace(
         plan, fault_sets=plan.fault_sets | {name: own[name] for own in offered for name in own}
@@ -657,26 +678,26 @@ def _with_defaults(plan: CampaignPlan, document: Document) -> CampaignPlan:
     return msgspec.structs.replace(plan, targets=fitted)
 
 
-def _with_complete_applications(plan: CampaignPlan, target: Target) -> Target:
-    """Returns the target with the defaults of its applications filled in, such as their names.
-
-    The target is unchanged if no valid run can be planned for it.
-    """
+def _with_complete_parts(plan: CampaignPlan, target: Target) -> Target:
+    """Returns the target with the defaults under the plug-ins' keys filled in, if a valid run can be planned for it."""
     with suppress(UsageError):  # `_problems` reports this error
-        if target.applications and (run := any_run(plan, target)):
-            return msgspec.structs.replace(target, applications=application_checks.completed(run).applications)
+        if target.parts and (run := any_run(plan, target)):
+            for steps in option_steps.steps_for({}, Plan(parts=target.parts)):
+                run = steps.completed(run, {})
+            own = (part for part in run.parts if target.parts.get(type(part)) is not None)
+            return msgspec.structs.replace(target, parts=Parts(*own))
     return target
 
 
 def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
     """Returns the cluster sizes for a target that specifies none.
 
-    A Compose file determines its own size. A lease test gets its lock service and three candidates, or two on a smaller
-    ensemble. Other systems use `replica_sizes`, or else the general default.
+    A system with a usual number of hosts gets that, or one fewer on a smaller ensemble, unless the number is fixed.
+    Other systems use `replica_sizes`, or else the general default.
     """
     with suppress(UsageError):  # `_problems` reports this error
         usual = usual_hosts(target.system, target.system_settings)
-        if registry.is_compose(target.system):
+        if target_traits(target.system).has_fixed_hosts:
             return (usual,)
         if usual:
             sizes = {min(usual, capacity(plan, ensemble)) for ensemble in plan.hosts.ensembles}
@@ -727,11 +748,11 @@ def _with_useful_fault_sets(plan: CampaignPlan, target: Target, offered: FaultSe
 def with_sufficient_length(plan: CampaignPlan, target: Target) -> Target:
     """Returns the target with a higher time limit per run, if the default limit is too short for a campaign.
 
-    With shortened timeouts, a run needs time for all of its scenarios, and otherwise for several recoveries. Lock
-    tests, and targets whose limit the user has set, are returned unchanged.
+    With shortened timeouts, a run needs time for all of its scenarios, and otherwise for several recoveries. A
+    target whose limit the user has set is returned unchanged.
     """
     run = any_run(plan, target)
-    if run is None or run.time.limit_s or registry.is_lease(target.system):  # a lease test's default is long enough
+    if run is None or run.time.limit_s or target_traits(target.system).keeps_run_length:
         return target
     system = system_of(run)
     default_s = time_limit_s(run, system)

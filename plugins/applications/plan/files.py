@@ -47,19 +47,14 @@ _KEYS_OF_OTHER_FILES = {
 # ---- loading ---------------------------------------------------------------------------------------------------------
 
 
-def all_loaded(
-    entries: Applications | None, folder: Path, problems: list[Problem], within: str = ""
-) -> Applications | None:
+def all_loaded(entries: Applications | None, folder: Path, problems: list[Problem]) -> Applications | None:
     """Returns the `[[applications]]` of a plan in `folder` with their files resolved, or None if there are none.
 
-    Mistakes are appended to `problems`, labeled with the campaign target `within`. Mistakes in an application file
-    raise UsageError.
+    Mistakes are appended to `problems`. Mistakes in an application file raise UsageError.
     """
-    mistakes: list[Problem] = []
     applications = [
-        loaded(entry, folder, mistakes, f"applications {number}") for number, entry in enumerate(entries or (), 1)
+        loaded(entry, folder, problems, f"applications {number}") for number, entry in enumerate(entries or (), 1)
     ]
-    problems += [mistake._replace(within=within) for mistake in mistakes]
     return tuple(applications) or None
 
 
@@ -169,20 +164,19 @@ def relative_to(folder: Path, original: Document) -> Document:
 # ---- copies ----------------------------------------------------------------------------------------------------------
 
 
-def with_copies(applications: Applications | None, folder: Path, *, relative: bool = True) -> Applications | None:
+def with_copies(applications: Applications | None, folder: Path) -> Applications | None:
     """Copies the applications' small files into `folder`, and returns applications that use the copies.
 
-    Binaries, large folders and files that may hold a secret stay where they are. With `relative`, the paths of the
+    Binaries, large folders and files that may hold a secret stay where they are. The paths of the
     copies start in `folder`, so that it can be moved. Raises OSError.
     """
-    prefix = Path() if relative else folder.resolve()
-    return tuple(_with_copies(application, folder, prefix) for application in applications or ()) or None
+    return tuple(_with_copies(application, folder) for application in applications or ()) or None
 
 
-def _with_copies(application: ApplicationPlan, folder: Path, prefix: Path) -> ApplicationPlan:
+def _with_copies(application: ApplicationPlan, folder: Path) -> ApplicationPlan:
     """Copies an application's small scripts into `folder`, and returns the application with the copies in `files`.
 
-    The copies' paths start with `prefix` instead of `folder`. Files that may hold a secret are not copied.
+    The copies' paths are relative to `folder`. Files that may hold a secret are not copied.
     """
     scripts, uploads = split_scripts_and_uploads({name: Path(path) for name, path in application.files.items()})
     paths = scripts | uploads
@@ -195,7 +189,7 @@ def _with_copies(application: ApplicationPlan, folder: Path, prefix: Path) -> Ap
         if not ((folder / copy).exists() and script.samefile(folder / copy)):
             (folder / copy).unlink(missing_ok=True)  # an earlier copy may be read-only
             shutil.copy(script, folder / copy)
-        paths[name] = prefix / copy
+        paths[name] = copy
     return replace(application, files={name: str(path) for name, path in paths.items()})
 
 

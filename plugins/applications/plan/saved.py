@@ -6,6 +6,8 @@ import os
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from onethrone.checker.text.plural import join_with_and
 from onethrone.extension import Parts
 from onethrone.harness import Message, Option, Text
@@ -36,6 +38,13 @@ class ApplicationFiles(KeyFiles):
 
     def named_files(self, key: str, value: str, folder: Path) -> dict[Path, str]:
         return {folder / value: ""} if key.startswith("applications.files.") else {}
+
+    def with_paths(self, parts: Parts, folder: Path) -> Parts:
+        applications = tuple(
+            msgspec.structs.replace(each, files={name: str(folder / path) for name, path in each.files.items()})
+            for each in _applications(parts)
+        )
+        return parts.including(ApplicationsPart(applications))
 
     def loaded(self, parts: Parts, folder: Path, problems: list[Problem]) -> Parts:
         return parts.including(ApplicationsPart(all_loaded(_applications(parts), folder, problems) or ()))

@@ -50,7 +50,7 @@ def first_seed(path: Path) -> int:
     options = campaign._Options(
         path=path,
         systems=(),
-        has_candidate=False,
+        has_generated_system=False,
         length_s=None,
         hosts=(),
         jobs=None,
