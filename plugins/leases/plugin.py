@@ -219,9 +219,9 @@ def _tracker() -> type[TimelineTracker]:
 
 
 def _status() -> type[ElectionStatus]:
-    from onethrone.plugins.leases.report.live_view import LeaseStatus
+    from onethrone.plugins.leases.report.live_view import CandidatesStatus
 
-    return LeaseStatus
+    return CandidatesStatus
 
 
 def _campaign_planning() -> CampaignPlanning:

@@ -12,7 +12,7 @@ import { askLayers } from './layers.js';
 import { used } from './legend.js';
 import { claim, drawRow, flushPicture, picture } from './picture.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, PHASES, STARTING } from './run.js';
-import { epochOf, hostOf, isEstablished, isService, isSupporting, phaseOf, roleOf, run } from './run.js';
+import { hostOf, isEstablished, isService, isSupporting, phaseOf, roleOf, run } from './run.js';
 import { view } from './view.js';
 
 /* A bar's color shows the role. The bar is lower while the server starts, and while it joins a leader. */

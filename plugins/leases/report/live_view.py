@@ -10,7 +10,7 @@ from onethrone.plugins.leases.timeline import SILENCE_NS, LeaseLeadership
 from onethrone.plugins.leases.tracker import CandidateTracker
 
 
-class LeaseStatus(ElectionStatus):
+class CandidatesStatus(ElectionStatus):
     """Shows who works as leader, and counts the overlaps."""
 
     role_width = 16

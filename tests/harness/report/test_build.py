@@ -6,7 +6,6 @@ import json
 import re
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -207,22 +206,22 @@ def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> RunView:
     return build(folder, run.verdict)
 
 
-def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_leader: dict[str, Any]) -> None:
-    (row,) = silent_leader["violated"][0].rows
+def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_leader: RunView) -> None:
+    (row,) = silent_leader.violated[0].rows
     violation = row.violation
-    (drawn,) = silent_leader["data"]["violations"]
+    (drawn,) = silent_leader.data["violations"]
     assert violation.since < violation.time < violation.until
     assert (drawn["a"], drawn["t"], drawn["b"]) == tuple(
         t // 1000 for t in (violation.since, violation.time, violation.until)
     )
     assert [line.time for line in row.explanation.lines if "deadline passes" in line.text] == [violation.time]
     assert "f2" in row.explanation.faults, "the pause of the leader"
-    [(since, until)] = [one.span for one in silent_leader["figures"] if one.label == "longest time without a leader"]
+    [(since, until)] = [one.span for one in silent_leader.figures if one.label == "longest time without a leader"]
     assert until - since == pytest.approx(violation.until - violation.since, abs=1e6)
 
 
-def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader: dict[str, Any]) -> None:
-    (row,) = silent_leader["violated"][0].rows
+def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader: RunView) -> None:
+    (row,) = silent_leader.violated[0].rows
     violation = row.violation
     lost = row.undelivered
     assert 0 < lost["lost"] <= lost["sent"]
