@@ -154,7 +154,7 @@ def test_a_history_is_refused_without_its_plugin(
     if op:
         builder.add(**op, at=2)
     builder.write(tmp_path / "history.jsonl")
-    for command in (["check"], ["report"], ["report", "--format", "junit"]):
+    for command in (["check"], ["report"], ["report", "--to", "junit"]):
         with pytest.raises(SystemExit, match=r"^254$"):
             main([*command, str(tmp_path)])
         assert "is not installed" in capsys.readouterr().err

@@ -205,6 +205,6 @@ RULES = (
         effect="subtracts",
         label="while its pod was partitioned",
         when="On Kubernetes, the pod is partitioned. It may wait for the API server or its peers before it starts.",
-        allowance=lambda table, gap: table.when("drops", of=gap.hosts).sure if table.run.kubernetes else NEVER,
+        allowance=lambda table, gap: table.when("drops", of=gap.hosts).sure if is_on_kubernetes(table.run) else NEVER,
     ),
 )
