@@ -151,8 +151,6 @@ class _CompletedType(click.ParamType[object]):
 def add_completers(command: click.Command) -> None:
     """Enables value completion for the parameters of a command and its subcommands, by replacing their types."""
     for param in command.params:
-        if command.name == "failover" and param.name == "faults":
-            continue  # it takes other names, such as the shapes of a partition
         # An argument with a metavar of its own ([PLAN.toml|FOLDER]) is not a run.
         if param.name in COMPLETERS and not (isinstance(param, click.Argument) and param.metavar):
             param.type = _CompletedType(COMPLETERS[param.name])

@@ -42,14 +42,6 @@ def read(path: Path) -> Plan:
     return _with_paths(plan, path)
 
 
-def is_on_kubernetes(run: Path) -> bool:
-    """Returns True if a run's folder has a readable plan with a `[kubernetes]` table."""
-    try:
-        return bool(toml.read(run / "plan.toml").get("kubernetes"))
-    except UsageError:
-        return False
-
-
 def seed_in(path: Path, file_format: str = "plan") -> int | None:
     """Returns the seed that a run's or a campaign's plan sets, or None if it sets none or cannot be read.
 

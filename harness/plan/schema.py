@@ -56,7 +56,6 @@ from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.injector.network.resolver import name_of
 from onethrone.nemesis.scenario import ScenarioSet, scenario_sets
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.applications.plan.schema import CLIENT_HOST
 
 FAST_RUN_S, FAST_RUN_DETECTIONS = 40.0, 8
 """The minimum default length of a run with shortened timeouts, in seconds and in failure detection times.
@@ -175,14 +174,6 @@ def with_host_names_in_never(plan: Plan) -> Plan:
     """Returns the plan with the aliases and positional names in `never` replaced by host names."""
     hosts = hosts_of_services(plan) if plan.nemesis.never else {}
     return plan.with_key("nemesis.never", tuple(dict.fromkeys(hosts.get(name, name) for name in plan.nemesis.never)))
-
-
-def hosts_of_applications(plan: Plan) -> dict[str, str]:
-    """Maps the name of each application to the host that it runs on."""
-    if plan.kubernetes.enabled:
-        return {one.title: one.service if one.command else CLIENT_HOST for one in plan.applications or ()}
-    hosts = hosts_of_services(plan) if plan.applications else {}
-    return {one.title: hosts.get(one.service, one.service) for one in plan.applications or ()}
 
 
 def service_hosts(plan: Plan, system: System) -> dict[str, str]:

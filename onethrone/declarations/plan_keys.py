@@ -1,4 +1,4 @@
-"""Declares a key of a plan, so that an untrusted plan can be judged before any plug-in's code sees it."""
+"""Declares a key of a plan, and what is harmless under it in an untrusted plan."""
 
 from __future__ import annotations
 

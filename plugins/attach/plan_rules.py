@@ -6,7 +6,7 @@ from onethrone.harness.plan.rules import PlanRules
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import extra_options, registry
 from onethrone.harness.util.formats.toml import Problem
-from onethrone.plugins.attach.plan import attach_problems
+from onethrone.plugins.attach.plan import attach_of, attach_problems
 from onethrone.plugins.attach.system import SupportsAttach
 
 
@@ -20,8 +20,8 @@ class AttachPlanRules(PlanRules):
 
 def _attach_problems(plan: Plan) -> list[Problem]:
     """Returns the mistakes in `[attach]`, and the other keys of the plan that cannot be used with running servers."""
-    result = attach_problems(plan.attach)
-    if plan.attach.enabled:
+    result = attach_problems(attach_of(plan))
+    if attach_of(plan).enabled:
         if plan.hosts.make or plan.hosts.simulated:
             result.append(
                 Problem("attach", "", "newly created hosts have no running servers to attach to; use existing hosts")

@@ -16,6 +16,7 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.attach.configuration import read_cluster
 from onethrone.plugins.attach.deployment import AttachedDeployment
 from onethrone.plugins.attach.finding import find_server, find_servers, with_scripts
+from onethrone.plugins.attach.plan import attach_of
 from onethrone.plugins.attach.system import AttachedSystem
 
 
@@ -51,7 +52,8 @@ class AttachPlatform(Platform):
     ) -> tuple[AttachedSystem, Ensemble]:
         plan = self.plan
         servers = find_servers(
-            list(cluster.remotes), lambda host: find_server(cluster.remotes[host], cluster.privilege[host], plan.attach)
+            list(cluster.remotes),
+            lambda host: find_server(cluster.remotes[host], cluster.privilege[host], attach_of(plan)),
         )
         if may_run_scripts:
             servers = {host: with_scripts(server, cluster, plan.hosts.directory) for host, server in servers.items()}

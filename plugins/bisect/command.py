@@ -33,7 +33,7 @@ from onethrone.harness.cli.options import (
     jobs_option,
 )
 from onethrone.harness.plan import checks, supplies, system_option, trust, warning_policy
-from onethrone.harness.plan.file import is_on_kubernetes, load
+from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import HOSTS_HELP, Options
 from onethrone.harness.plan.schema import Plan, system_of
@@ -51,6 +51,7 @@ from onethrone.harness.runs.series import goals
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Profile, System, Versioned
 from onethrone.harness.systems.services import unwrapped
+from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import did_you_mean
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.printing import colored, with_rows
@@ -228,7 +229,7 @@ def _new_bisection(
     from onethrone.plugins.bisect.versions import PLACEHOLDER, Installer
 
     file = schedule_file(run)
-    if is_on_kubernetes(file.parent):
+    if _is_on_kubernetes(file.parent):
         raise UsageError(
             f"{run}: Onethrone cannot download other releases for a run on Kubernetes, where your images decide",
             remedy=f"Change the image, and repeat the faults with `onethrone run --plan YOUR_PLAN --schedule {run}`.",
@@ -352,3 +353,11 @@ def _create_folder(plan: Plan, bisection: Bisection, results: Path) -> folders.R
         run_folder.discard()
         raise UsageError(f"{run_folder.path}: cannot write to this folder: {error.strerror}") from None
     return run_folder
+
+
+def _is_on_kubernetes(run: Path) -> bool:
+    """Returns True if a run's folder has a readable plan with a `[kubernetes]` table."""
+    try:
+        return bool(toml.read(run / "plan.toml").get("kubernetes"))
+    except UsageError:
+        return False

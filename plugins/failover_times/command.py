@@ -71,6 +71,7 @@ _FIXED_OPTIONS = ("system", "hosts", "ssh_config", "ssh", *POLICY)
 @click.option(
     "--faults",
     metavar="A,B",
+    shell_complete=lambda ctx, param, start: [],  # the usual completion knows only fault types, and not the shapes
     help=f"The fault types or partition shapes to inject on the leader. Default: {FAULTS}. For lease tests: "
     "kill,stop,pause,isolate,refuse. replace-member measures both replace-follower and replace-leader.",
 )

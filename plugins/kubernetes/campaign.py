@@ -21,6 +21,7 @@ from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 
 _TARGET_KEYS = ("system", "workload", "guarantees", "plugins", "known_limits", "deadlines", "limits")
 _CAMPAIGN_KEYS = ("seed", "time", "fail_on", "accept")
@@ -47,14 +48,14 @@ def _on_pods(document: Document, path: Path, with_pods: Callable[[Plan], Plan]) 
         if key not in _NEMESIS_KEYS and getattr(run.nemesis, key) != default:
             problems.append(Problem("nemesis", key, "remove this key; a campaign chooses its own faults"))
     toml.raise_problems(path, problems)
-    run = with_pods(run.replace(kubernetes=run.kubernetes.with_paths(path.resolve().parent)))
+    run = with_pods(run.replace(kubernetes=kubernetes_of(run).with_paths(path.resolve().parent)))
     campaign = document if is_campaign else _from_run(document, run)
     _, target = toml_document.system_tables(campaign)
     hosts, pods = campaign.get("hosts", {}), [",".join(run.hosts.names)]
-    if not isinstance(hosts, dict) or (run.kubernetes.is_allowed and hosts.get("ensembles", pods) != pods):
+    if not isinstance(hosts, dict) or (kubernetes_of(run).is_allowed and hosts.get("ensembles", pods) != pods):
         raise UsageError(f"remove `ensembles` from [hosts]; the hosts are the pods {pods[0]}", where=str(path))
     return campaign | {
-        "kubernetes": msgspec.json.decode(msgspec.json.encode(run.kubernetes)),
+        "kubernetes": msgspec.json.decode(msgspec.json.encode(kubernetes_of(run))),
         "hosts": hosts | {"ensembles": pods},
         "targets": [{"system": run.system} | target | {"servers": [len(run.hosts.names)]}],
     }

@@ -47,7 +47,7 @@ def lab() -> Iterator[Lab]:
         yield hosts
 
 
-def cluster_on(lab: Lab, hosts: str, system: str, results: Path, **options: Any) -> onethrone.Cluster:
+def cluster_on(lab: Lab, hosts: str, system: str, results: Path, **options: object) -> onethrone.Cluster:
     options |= {"settings": SYSTEMS[system][1], "ssh_config": lab.ssh_config, "results": results / hosts[:2]}
     return onethrone.Cluster(system, hosts=hosts, **options)
 

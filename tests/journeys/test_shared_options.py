@@ -16,6 +16,7 @@ from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.cli.campaign import campaign
 from onethrone.harness.cli.run import run
 from onethrone.harness.plan.schema import Plan
+from onethrone.plugins.applications.plan.schema import applications_of
 from tests.journeys.command import CommandResult, onethrone
 from tests.support.paths import ROOT
 
@@ -162,5 +163,5 @@ def test_options_change_every_target_of_a_plan() -> None:
     for one in (first, second):
         assert msgspec.to_builtins(one.system_settings)["election_ms"] == 800
         assert (one.deadlines.convergence_s, one.nemesis.never) == (11, ("n2",))
-        assert [application.command for application in one.applications or ()] == ["python3 app.py"]
+        assert [application.command for application in applications_of(one)] == ["python3 app.py"]
     assert msgspec.to_builtins(second.system_settings)["heartbeat_ms"] == 50

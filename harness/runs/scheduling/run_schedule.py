@@ -40,6 +40,7 @@ from onethrone.harness.plan.checks import (
     why_no_membership,
 )
 from onethrone.harness.plan.hosts import host_spec, spares_of
+from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import (
     Plan,
@@ -47,7 +48,6 @@ from onethrone.harness.plan.schema import (
     host_names,
     hosts_of_services,
     low_thresholds,
-    named_plugins,
     plugins_of,
     plugins_with,
     roles_of,

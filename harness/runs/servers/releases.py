@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.harness import UsageError
+from onethrone.harness.plan.rules import plan_rules
 from onethrone.harness.plan.schema import Plan, settings_of
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.cluster import ConnectedHosts
@@ -30,7 +31,6 @@ from onethrone.harness.systems.services import WithServices
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import RELEASES
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
-from onethrone.plugins.applications.plan.hosts import with_applications
 
 
 @dataclass(frozen=True)
@@ -106,7 +106,9 @@ def system_at(plan: Plan, ensemble: Ensemble, version: str) -> System:
         host: f"{notation.name_in(plan.hosts.systems.get(host, plan.system))}@{version}" for host in ensemble.nodes
     }
     system = mixed.create(plan.system, by_host, settings_of(plan), ensemble)
-    return with_applications(system, plan.applications or (), ensemble)
+    for rules in plan_rules(plan):
+        system = rules.wrap_system(plan, system, ensemble)
+    return system
 
 
 def check_same_guarantees(system: System, release: InstalledRelease) -> None:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schema import Plan, hosts_of_applications, service_hosts, time_limit_s
+from onethrone.harness.plan.schema import Plan, service_hosts, time_limit_s
 from onethrone.harness.runs.scheduling.rules import ScheduleExtension, UsualFaults
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis.fault_types.interface import CONVERGED
@@ -24,6 +24,7 @@ from onethrone.plugins.applications.nemesis.client_scenarios import (
     with_application,
 )
 from onethrone.plugins.applications.nemesis.targets import APPLICATION_TARGETS
+from onethrone.plugins.applications.plan.hosts import hosts_of_applications
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, applications_of
 
 

@@ -23,13 +23,14 @@ from msgspec.structs import replace
 
 from onethrone.extension import offered, offers_to
 from onethrone.harness import Message, Option, UsageError, joined
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services
 from onethrone.harness.systems import registry, services
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range
 from onethrone.plugins.applications.checker.run_part import ruled_out
 from onethrone.plugins.applications.plan.published_ports import PublishedPorts
-from onethrone.plugins.applications.plan.schema import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan, applications_of
 from onethrone.plugins.applications.runs.http_client import VALUE, HttpRequest
 from onethrone.plugins.system_files.programs import pypi_programs
 
@@ -64,15 +65,15 @@ def completed(plan: Plan) -> Plan:
 
     Whatever is invalid stays as it is, for `problems` to report.
     """
-    if not plan.applications:
+    if not applications_of(plan):
         return plan
     try:
         taken, published = _names_in_system(plan), _published_ports(plan)
     except UsageError:
         return plan
-    if any(list(own_problems(application)) for application in plan.applications):
+    if any(list(own_problems(application)) for application in applications_of(plan)):
         return plan
-    applications = [_with_services(application, published) for application in plan.applications]
+    applications = [_with_services(application, published) for application in applications_of(plan)]
     uses = Counter(application.title for application in applications)
     for index, application in enumerate(applications):
         if not application.name:
@@ -307,7 +308,7 @@ def problems_of_each(plan: Plan) -> list[list[Problem]]:
 
     If the plan cannot have these applications at all, the result is a single list with that problem.
     """
-    applications = completed(plan).applications or ()
+    applications = applications_of(completed(plan))
     result = [list(own_problems(application)) for application in applications]
     if not applications or any(result):
         return result
@@ -317,7 +318,7 @@ def problems_of_each(plan: Plan) -> list[list[Problem]]:
         names, published = _names_in_system(plan), _published_ports(plan)
         for index, application in enumerate(applications):
             result[index] += _name_problems(application, [other.title for other in applications[:index]], names)
-            if plan.kubernetes.enabled:
+            if platform_traits(plan).provides_hosts:
                 result[index] += _service_problems(application)
             else:
                 result[index] += _host_problems(application, names, published)
@@ -333,7 +334,7 @@ def _why_no_applications(plan: Plan) -> Message | None:
             "application, name its database with ",
             Option("system"),
         )
-    if len(plan.applications or ()) > APPLICATIONS_MAX:
+    if len(applications_of(plan)) > APPLICATIONS_MAX:
         return Message(f"a run can have at most {APPLICATIONS_MAX} applications")
     return None
 

@@ -19,17 +19,27 @@ from functools import partial
 from pathlib import Path
 
 from onethrone.harness import UsageError
+from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schema import Plan, hosts_of_services
 from onethrone.harness.systems.interface import Ensemble, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.services import WithMoreServices, host_of, service
 from onethrone.harness.util import masking
 from onethrone.plugins.applications import application_on_host
-from onethrone.plugins.applications.plan.schema import CLIENT_HOST, VARIABLE, ApplicationPlan
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST, VARIABLE, ApplicationPlan, applications_of
 from onethrone.plugins.applications.spec_part import as_application
 from onethrone.plugins.system_files import commands_on_host
 from onethrone.plugins.system_files.placeholders import fill
 
 USER = "nobody"
 CONFIGURATION = "commands.json"
+
+
+def hosts_of_applications(plan: Plan) -> dict[str, str]:
+    """Maps the name of each application to the host that it runs on."""
+    if platform_traits(plan).provides_hosts:
+        return {one.title: one.service if one.command else CLIENT_HOST for one in applications_of(plan)}
+    hosts = hosts_of_services(plan) if applications_of(plan) else {}
+    return {one.title: hosts.get(one.service, one.service) for one in applications_of(plan)}
 
 
 def with_applications(

@@ -28,7 +28,7 @@ from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.plugins.applications.plan import checks as application_checks
 from onethrone.plugins.applications.plan import files as application_files
 from onethrone.plugins.applications.plan.files import Applications
-from onethrone.plugins.applications.plan.schema import ApplicationPlan
+from onethrone.plugins.applications.plan.schema import ApplicationPlan, applications_of
 
 ApplicationSpec = StrPath | Mapping[str, Any]
 
@@ -55,7 +55,7 @@ class ApplicationSteps(OptionSteps):
         return application_checks.completed(plan)
 
     def finished(self, plan: Plan, request: PlanRequest) -> tuple[Plan, list[Text]]:
-        return plan, list(notices(plan.applications))
+        return plan, list(notices(applications_of(plan)))
 
 
 def table_of(spec: ApplicationSpec) -> Document:
@@ -126,7 +126,7 @@ def check_given(plan: Plan) -> None:
 
     `harness.plan.checks` finds the same mistakes, but would point at the plan instead of the option or its file.
     """
-    for application, problems in zip(plan.applications or (), application_checks.problems_of_each(plan), strict=False):
+    for application, problems in zip(applications_of(plan), application_checks.problems_of_each(plan), strict=False):
         _raise_problems(application, problems)
 
 

@@ -9,11 +9,7 @@ from functools import partial
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schema import (
-    Plan,
-    hosts_of_applications,
-    roles_of,
-)
+from onethrone.harness.plan.schema import Plan, roles_of
 from onethrone.harness.runs.activity import Activity, ActivityContext, ActivityPreview
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.programs import HIDDEN
@@ -25,7 +21,7 @@ from onethrone.plugins.applications import application_on_host
 from onethrone.plugins.applications.checker import run_part
 from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
-from onethrone.plugins.applications.plan.hosts import with_variables
+from onethrone.plugins.applications.plan.hosts import hosts_of_applications, with_variables
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
 from onethrone.plugins.applications.runs.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.runs.program_client import ProgramClient

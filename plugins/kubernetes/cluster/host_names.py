@@ -14,7 +14,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.kubernetes.cluster import install, pods, secret_values, startup, traits
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, KubectlFailed, Object
-from onethrone.plugins.kubernetes.plan.schema import API_SERVER
+from onethrone.plugins.kubernetes.plan.schema import API_SERVER, kubernetes_of
 
 ASSUMED_MEMBERS = ("member-1", "member-2", "member-3")
 """Stands in for the members as long as only the cluster could tell their names."""
@@ -27,10 +27,10 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
 
     A dry run installs nothing, and reads only a cluster that the user has allowed. It may get ASSUMED_MEMBERS.
     """
-    if plan.kubernetes.marks_leader and API_SERVER not in plan.kubernetes.coordinators:
+    if kubernetes_of(plan).marks_leader and API_SERVER not in kubernetes_of(plan).coordinators:
         # The label or Lease is stored there, so a leader that can still reach it may never be replaced.
-        plan = plan.with_key("kubernetes.coordinators", (*plan.kubernetes.coordinators, API_SERVER))
-    table = plan.kubernetes
+        plan = plan.with_key("kubernetes.coordinators", (*kubernetes_of(plan).coordinators, API_SERVER))
+    table = kubernetes_of(plan)
     if table.namespace and table.is_allowed:
         kubectl = Kubectl(table.context, table.namespace)
         return _with_spared_faults(_with_running_pods(plan, kubectl), kubectl)
@@ -54,7 +54,7 @@ def with_hosts(plan: Plan, progress: Progress, *, dry_run: bool = False) -> Plan
 
 def _announce_unmatched(plan: Plan, objects: Sequence[Object], progress: Progress) -> None:
     """Points out each selector for which the plan declares no pods. That is a typo, unless an operator creates them."""
-    table = plan.kubernetes
+    table = kubernetes_of(plan)
     for selector in (table.members, *table.coordinators):
         is_elsewhere = selector == API_SERVER or ":" in selector
         if objects and not is_elsewhere and not declared_pods(objects, selector):
@@ -88,7 +88,7 @@ def declared_pods(objects: Sequence[Object], selector: str) -> list[pods.Pod]:
 
 def _with_running_pods(plan: Plan, kubectl: Kubectl) -> Plan:
     """Returns the plan with the host names of the pods that are running now. Raises UsageError."""
-    table = plan.kubernetes
+    table = kubernetes_of(plan)
     try:
         for selector in (table.members, *table.coordinators):
             if selector != API_SERVER and not pods.select(kubectl, selector):
@@ -106,12 +106,12 @@ def _with_running_pods(plan: Plan, kubectl: Kubectl) -> Plan:
 def _with_spared_faults(plan: Plan, kubectl: Kubectl) -> Plan:
     """Records which faults the run will leave out, so that a dry run and a campaign plan with the same ones."""
     selected = startup.SelectedPods(kubectl, plan)
-    spared = traits.traits_of(plan.kubernetes, selected.members, selected.tested).spared
+    spared = traits.traits_of(kubernetes_of(plan), selected.members, selected.tested).spared
     return plan.with_key("kubernetes.spared_faults", spared)
 
 
 def _with_names(plan: Plan, members: Iterable[str], coordinators: Iterable[str]) -> Plan:
     """Returns the plan with these hosts. The API server is added to the coordinators if the plan lists it."""
-    if API_SERVER in plan.kubernetes.coordinators:
+    if API_SERVER in kubernetes_of(plan).coordinators:
         coordinators = [*coordinators, API_SERVER]
     return plan.with_key("hosts.names", tuple(members)).with_key("kubernetes.coordinator_hosts", tuple(coordinators))

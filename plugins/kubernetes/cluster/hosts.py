@@ -38,7 +38,7 @@ from onethrone.nemesis.injector.pods.host_folders import LOGIN_SCRIPT, HostPod
 from onethrone.plugins.kubernetes.cluster import install, network, pods
 from onethrone.plugins.kubernetes.cluster.kubectl import KubectlFailed
 from onethrone.plugins.kubernetes.cluster.pods import Pod
-from onethrone.plugins.kubernetes.plan.schema import API_SERVER
+from onethrone.plugins.kubernetes.plan.schema import API_SERVER, kubernetes_of
 
 RESTART_S = 60.0
 """How long the kubelet may take to restart a privileged pod that was killed."""
@@ -50,7 +50,7 @@ def pod_hosts(plan: Plan, services: Sequence[str], progress: Progress, *, keep: 
 
     Raises UsageError or KubectlFailed.
     """
-    client_hosts = [host for host in services if host not in plan.kubernetes.coordinator_hosts]
+    client_hosts = [host for host in services if host not in kubernetes_of(plan).coordinator_hosts]
     with (
         install.installed(plan, progress, client_hosts, keep=keep) as installed,
         tempfile.TemporaryDirectory(prefix="onethrone-pods-") as folder,
@@ -81,11 +81,11 @@ class PodHosts:
         self._folder = folder
         self._resolv_conf = ""
         self._heal_problems: dict[str, str | None] = {}
-        found = pods.coordinators(kubectl, plan.kubernetes) | pods.members(kubectl, plan.kubernetes)
+        found = pods.coordinators(kubectl, kubernetes_of(plan)) | pods.members(kubectl, kubernetes_of(plan))
         self.attached = [host for host in self.names if host in found and found[host].namespace == kubectl.namespace]
         self.external = {API_SERVER, *found}.intersection(self.names).difference(self.attached)
         if len(self.attached) + len(self.external) < len(self.names):
-            found |= pods.clients(installed.own if plan.kubernetes.namespace else kubectl)
+            found |= pods.clients(installed.own if kubernetes_of(plan).namespace else kubectl)
         if missing := [host for host in self.names if host not in (*found, API_SERVER)]:
             raise UsageError(
                 f"there is no running pod for {join_names(missing)}",

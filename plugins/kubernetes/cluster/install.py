@@ -34,6 +34,7 @@ from onethrone.plugins.kubernetes.cluster import (
 from onethrone.plugins.kubernetes.cluster.fresh_namespace import FreshNamespace
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.plugins.kubernetes.cluster.manifests import rendered
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 
 __all__ = ["Installed", "describe", "installed", "rendered"]
 
@@ -73,9 +74,9 @@ def installed(
         UsageError: The cluster cannot be used, or the system does not start.
     """
     kubectl, own = _namespaces(plan, f"onethrone-{secrets.token_hex(4)}")
-    installation = preflight.check(plan.kubernetes, kubectl, own)
-    credentials = preflight.pull_secret(plan.kubernetes, kubectl)
-    is_fresh = not plan.kubernetes.namespace
+    installation = preflight.check(kubernetes_of(plan), kubectl, own)
+    credentials = preflight.pull_secret(kubernetes_of(plan), kubectl)
+    is_fresh = not kubernetes_of(plan).namespace
     tested = [] if is_fresh else startup.wait_for_tested(kubectl, plan, may_have_operator=False)
     attached_to = [f"{kubectl.namespace}/{pod['metadata']['name']}" for pod in tested]
     if attached_to:
@@ -91,12 +92,12 @@ def installed(
         _create_own(own, [*pull_secrets, own_pods.cleanup(plan, own.namespace)])
         stack.enter_context(_heartbeat(own))
         if is_fresh:
-            startup.wait_for_own(own, plan.kubernetes, [own_pods.CLEANUP])
-            fresh = FreshNamespace(plan.kubernetes, kubectl, installation, owner, keep)
+            startup.wait_for_own(own, kubernetes_of(plan), [own_pods.CLEANUP])
+            fresh = FreshNamespace(kubernetes_of(plan), kubectl, installation, owner, keep)
             stack.callback(_remove, fresh, progress)
             progress.log(f"installing in the namespace {kubectl.namespace}")
             fresh.install(progress)
-            has_operator = bool(plan.kubernetes.command) or any(map(_is_custom_resource, installation.objects))
+            has_operator = bool(kubernetes_of(plan).command) or any(map(_is_custom_resource, installation.objects))
             tested = startup.wait_for_tested(kubectl, plan, may_have_operator=has_operator)
         secret_values.hide_used(kubectl, tested, is_fresh=is_fresh)
         agents = {node: f"agent-{number}" for number, node in enumerate(_agent_nodes(kubectl, tested), 1)}
@@ -110,8 +111,8 @@ def installed(
 
 def _namespaces(plan: Plan, name: str) -> tuple[Kubectl, Kubectl]:
     """Returns a `Kubectl` for the namespace under test, and one for the agents' namespace."""
-    context = plan.kubernetes.context
-    return Kubectl(context, plan.kubernetes.namespace or name), Kubectl(context, f"{name}-agents")
+    context = kubernetes_of(plan).context
+    return Kubectl(context, kubernetes_of(plan).namespace or name), Kubectl(context, f"{name}-agents")
 
 
 def _is_custom_resource(manifest: Object) -> bool:
@@ -143,10 +144,10 @@ def _start_own_pods(plan: Plan, run: Installed, client_hosts: Sequence[str], own
     clients = [own_pods.client(plan, host, name, next(iter(run.agents))) for name, host in hosts.items()]
     for client in clients:
         client["metadata"]["ownerReferences"] = own_pods.references_to(owner)  # so that --keep does not keep them
-    for_clients = run.own if plan.kubernetes.namespace else run.kubectl
+    for_clients = run.own if kubernetes_of(plan).namespace else run.kubectl
     _create_own(for_clients, clients)
-    startup.wait_for_own(run.own, plan.kubernetes, run.agents.values())
-    startup.wait_for_own(for_clients, plan.kubernetes, hosts)
+    startup.wait_for_own(run.own, kubernetes_of(plan), run.agents.values())
+    startup.wait_for_own(for_clients, kubernetes_of(plan), hosts)
 
 
 @contextlib.contextmanager
@@ -196,33 +197,33 @@ def describe(plan: Plan, client_hosts: Sequence[str]) -> Iterator[str]:
     """Yields the lines of a dry run that list what `installed` would create. Raises UsageError as it would."""
     kubectl, own = _namespaces(plan, manifests.PLACEHOLDER)
     nodes, notes = "each node where the tested pods can run", []
-    if plan.kubernetes.is_allowed:
-        installation = preflight.check(plan.kubernetes, kubectl, own)
+    if kubernetes_of(plan).is_allowed:
+        installation = preflight.check(kubernetes_of(plan), kubectl, own)
         objects, cluster_wide = installation.objects, installation.cluster_wide
-        preflight.pull_secret(plan.kubernetes, kubectl)
-        if plan.kubernetes.namespace:
+        preflight.pull_secret(kubernetes_of(plan), kubectl)
+        if kubernetes_of(plan).namespace:
             selected = startup.SelectedPods(kubectl, plan)
             traits.check_default_faults(plan, selected.tested)
             nodes = ", ".join(_agent_nodes(kubectl, selected.tested))
-            notes = traits.notes(plan.kubernetes, selected.members, selected.tested)
+            notes = traits.notes(kubernetes_of(plan), selected.members, selected.tested)
     else:
-        objects = rendered(plan.kubernetes)
+        objects = rendered(kubernetes_of(plan))
         cluster_wide = [each for each in objects if _USUALLY_CLUSTER_WIDE.search(each["kind"])]
         yield "The cluster was not contacted. Add --allow-context to check your permissions and each object's scope."
     yield f"Creates the following in {kubectl.context or 'your cluster'}, and removes it at the end:"
     yield f"  Namespace/{own.namespace}, in which Pod Security allows privileged pods"
-    yield f"    a PRIVILEGED pod with hostPID and the image {plan.kubernetes.image}, on {nodes}"
+    yield f"    a PRIVILEGED pod with hostPID and the image {kubernetes_of(plan).image}, on {nodes}"
     yield f"    a Pod, ServiceAccount, Role and RoleBinding named {own_pods.CLEANUP}, in case Onethrone is killed"
-    if plan.kubernetes.pull_secret:
-        yield f"    a copy of the Secret {plan.kubernetes.pull_secret}, here and next to any other pod of Onethrone's"
-    if not plan.kubernetes.namespace:
+    if secret := kubernetes_of(plan).pull_secret:
+        yield f"    a copy of the Secret {secret}, here and next to any other pod of Onethrone's"
+    if not kubernetes_of(plan).namespace:
         yield f"  Namespace/{kubectl.namespace}"
     yield from (f"    {manifests.title(each)}" for each in objects if each not in cluster_wide)
     yield from (f"    an unprivileged pod for {host}" for host in client_hosts)
     yield from (f"  {manifests.title(each)} (cluster-wide), unless it already exists" for each in cluster_wide)
-    if plan.kubernetes.command:
+    if kubernetes_of(plan).command:
         yield "Runs the install command. Its objects are not listed, and those outside the namespace may stay behind."
-    if plan.kubernetes.namespace:
-        writes = "writes test data" if plan.kubernetes.may_write else "writes no data"
+    if kubernetes_of(plan).namespace:
+        writes = "writes test data" if kubernetes_of(plan).may_write else "writes no data"
         yield f"Injects faults into the running pods in the namespace {kubectl.namespace}, and {writes}."
     yield from (f"Note: {note}." for note in notes)

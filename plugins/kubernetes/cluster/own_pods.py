@@ -17,6 +17,7 @@ from onethrone.nemesis.injector.pods import COMMAND, FOLDER
 from onethrone.plugins.kubernetes.cluster import lifetime_on_host
 from onethrone.plugins.kubernetes.cluster.kubectl import Object
 from onethrone.plugins.kubernetes.cluster.pods import CLIENT_LABEL, CONTAINERS_FIELD
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 
 RUN_LABEL = "onethrone.invalid/run"
 """The label of the namespaces and cluster-wide objects that a run creates. Its value is the agents' namespace."""
@@ -121,10 +122,10 @@ def _lifetime(plan: Plan, namespace: str, *heal_command: str) -> Object:
 
 def _pod(plan: Plan, name: str, container: Object, **spec: object) -> Object:
     """Returns an unprivileged pod with Onethrone's image. `container` and `spec` override the defaults."""
-    image = {"name": "onethrone", "image": plan.kubernetes.image, "imagePullPolicy": "IfNotPresent"}
+    image = {"name": "onethrone", "image": kubernetes_of(plan).image, "imagePullPolicy": "IfNotPresent"}
     containers = [{**image, "securityContext": _UNPRIVILEGED, "resources": {"requests": _IDLE_REQUESTS}, **container}]
     defaults = {CONTAINERS_FIELD: containers, "restartPolicy": "Never", "terminationGracePeriodSeconds": 1}
-    if plan.kubernetes.pull_secret:
+    if kubernetes_of(plan).pull_secret:
         defaults["imagePullSecrets"] = [{"name": PULL_SECRET}]
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {**defaults, **spec}}
 

@@ -11,7 +11,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.plugins.kubernetes.cluster import pods, secret_values
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.plugins.kubernetes.cluster.pods import containers_of
-from onethrone.plugins.kubernetes.plan.schema import API_SERVER, KubernetesPlan
+from onethrone.plugins.kubernetes.plan.schema import API_SERVER, KubernetesPlan, kubernetes_of
 
 POLL_S = 1.0
 START_S = 600.0
@@ -141,18 +141,18 @@ class SelectedPods:
     """
 
     def __init__(self, kubectl: Kubectl, plan: Plan) -> None:
-        selectors = [selector for selector in plan.kubernetes.coordinators if selector != API_SERVER]
-        found = {selector: pods.select(kubectl, selector) for selector in (plan.kubernetes.members, *selectors)}
-        self.members = members = found[plan.kubernetes.members]
+        selectors = [selector for selector in kubernetes_of(plan).coordinators if selector != API_SERVER]
+        found = {selector: pods.select(kubectl, selector) for selector in (kubernetes_of(plan).members, *selectors)}
+        self.members = members = found[kubernetes_of(plan).members]
         coordinators = [pod for selector in selectors for pod in found[selector]]
         by_uid = {pod["metadata"]["uid"]: pod for pod in (*members, *coordinators)}
         self.tested = [pod for pod in by_uid.values() if pod["metadata"]["namespace"] == kubectl.namespace]
         for pod in self.tested:
-            check_testable(pod, plan.kubernetes.container if pod in members else "")
+            check_testable(pod, kubernetes_of(plan).container if pod in members else "")
         self.mismatch = (
             next((f'no pod matches the selector "{selector}"' for selector in found if not found[selector]), None)
             or _compare("members", members, set(plan.hosts.names))
-            or _compare("coordinators", coordinators, set(plan.kubernetes.coordinator_hosts) - {API_SERVER})
+            or _compare("coordinators", coordinators, set(kubernetes_of(plan).coordinator_hosts) - {API_SERVER})
         )
 
 
@@ -178,8 +178,8 @@ def check_testable(pod: Object, container: str) -> None:
 
 def wait_for_tested(kubectl: Kubectl, plan: Plan, *, may_have_operator: bool) -> list[Object]:
     """Waits until all members and coordinators run, and returns those in the namespace. Raises UsageError."""
-    wait = StartupWait(kubectl, plan.kubernetes, "the pods under test")
-    is_fresh = not plan.kubernetes.namespace
+    wait = StartupWait(kubectl, kubernetes_of(plan), "the pods under test")
+    is_fresh = not kubernetes_of(plan).namespace
     while True:
         selected = SelectedPods(kubectl, plan)
         watched, is_scaled = selected.tested, True

@@ -13,7 +13,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.plugins.kubernetes.cluster.kubectl import Object
 from onethrone.plugins.kubernetes.cluster.pods import Pod, containers_of
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, PodTraits
-from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
+from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan, kubernetes_of
 
 LIVENESS_MAX_S = 210.0
 """The most patient liveness probe that a generated partition outlasts."""
@@ -60,7 +60,7 @@ def check_default_faults(plan: Plan, tested: Sequence[Object]) -> None:
     for pod in tested:
         for container in containers_of(pod):
             has_probe = bool(container.get("livenessProbe"))
-            if _restart_policy(pod, container) == "Never" and (has_probe or plan.kubernetes.leader_lease):
+            if _restart_policy(pod, container) == "Never" and (has_probe or kubernetes_of(plan).leader_lease):
                 risk = "its liveness probe may kill it" if has_probe else "it may exit when it loses the Lease"
                 raise UsageError(
                     f"the pod {pod['metadata']['name']} has restartPolicy: Never, and during a fault, {risk}",

@@ -13,6 +13,7 @@ from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.systems import extra_options, registry
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.formats.toml import Problem
+from onethrone.plugins.attach.plan import attach_of
 from onethrone.plugins.attach.system import SupportsAttach
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD
 from onethrone.plugins.kubernetes.nemesis.pod_scenarios import default_pod_limit_s
@@ -50,10 +51,10 @@ class KubernetesPlanRules(PlanRules):
 
 def kubernetes_problems(plan: Plan) -> list[Problem]:
     """Returns the mistakes in `[kubernetes]`, and the other keys that conflict with it. It needs no hosts."""
-    if not plan.kubernetes.enabled:
+    if not kubernetes_of(plan).enabled:
         return []
-    result = [*table_problems(plan.kubernetes), *_leader_source_problems(plan)]
-    if plan.attach.enabled:
+    result = [*table_problems(kubernetes_of(plan)), *_leader_source_problems(plan)]
+    if attach_of(plan).enabled:
         result.append(Problem("attach", "", "remove this table; to test running pods, set [kubernetes] namespace"))
     allowed = HostsPlan(names=plan.hosts.names, ssh=plan.hosts.ssh, directory=plan.hosts.directory)
     for key, value in msgspec.structs.asdict(allowed).items():
@@ -69,7 +70,7 @@ def kubernetes_problems(plan: Plan) -> list[Problem]:
 def _leader_source_problems(plan: Plan) -> Iterator[Problem]:
     """Yields a problem unless a Kubernetes plan has exactly one way to recognize the leader."""
     has_system = plan.system not in (registry.DEFAULT, LABELED)
-    if [has_system, bool(plan.kubernetes.leader_label), bool(plan.kubernetes.leader_lease)].count(True) != 1:
+    if [has_system, bool(kubernetes_of(plan).leader_label), bool(kubernetes_of(plan).leader_lease)].count(True) != 1:
         message = (
             'to say how to recognize the leader, set exactly one of these: system = "NAME" at the top of the plan '
             '(see `onethrone list systems`), leader_label = "role=primary", or leader_lease = "NAME"'

@@ -5,11 +5,12 @@ from __future__ import annotations
 from onethrone.harness import Message, Option
 from onethrone.harness.plan.platform import PlatformTraits
 from onethrone.harness.plan.schema import Plan
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 
 
 def read_traits(plan: Plan) -> PlatformTraits | None:
     """Returns the traits of a run on Kubernetes, or None if the plan runs elsewhere."""
-    table = plan.kubernetes
+    table = kubernetes_of(plan)
     if not table.enabled:
         return None
     return PlatformTraits(

@@ -19,6 +19,7 @@ from onethrone.plugins.attach.system import AttachedSystem
 from onethrone.plugins.kubernetes.cluster import pods, start_rules
 from onethrone.plugins.kubernetes.cluster.kubectl import KubectlFailed, Object
 from onethrone.plugins.kubernetes.cluster.kubelet import KubeletLog, ObservedTime
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.runs.active_faults import ActiveFaults
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
 from onethrone.plugins.kubernetes.runs.leader_watch import LeaderWatch
@@ -88,7 +89,7 @@ class PodDeployment(AttachedDeployment):
         stack.enter_context(self._pods.kubectl.watching("events", self._on_kubernetes_event, self._fail))
         for log in self._kubelet_logs.values():
             stack.callback(log.close)  # before the watches end, because it waits for them
-        if self._plan.kubernetes.marks_leader:
+        if kubernetes_of(self._plan).marks_leader:
             detect_s = self._attached.profile().timing.detect_s
             watch = LeaderWatch(self._plan, self._pods, detect_s, self._monitor, self.intake)
             stack.enter_context(watch.running(self._fail))
@@ -133,7 +134,7 @@ class PodDeployment(AttachedDeployment):
     def _check_for_new_members(self) -> None:
         """Makes the run incomplete if the cluster has gained a member, which we neither observed nor partitioned."""
         try:
-            members = pods.members(self._pods.kubectl, self._plan.kubernetes)
+            members = pods.members(self._pods.kubectl, kubernetes_of(self._plan))
         except KubectlFailed as error:
             self._fail(str(error))
             return
@@ -185,5 +186,5 @@ class PodDeployment(AttachedDeployment):
             return  # the network device has vanished with the pod
         elif event["event"] != "container-started":
             super()._on_event(host, event)
-        elif self._plan.kubernetes.marks_leader and host in self.intake.sids:  # no log parser reports the start
+        elif kubernetes_of(self._plan).marks_leader and host in self.intake.sids:  # no log parser reports the start
             self._monitor.report(host, "started", {"sid": self.intake.sids[host]}, controller_ns=time.monotonic_ns())

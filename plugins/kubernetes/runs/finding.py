@@ -25,6 +25,7 @@ from onethrone.plugins.kubernetes.cluster import coordinators, traits
 from onethrone.plugins.kubernetes.cluster.pods import dns_names
 from onethrone.plugins.kubernetes.cluster.startup import SelectedPods
 from onethrone.plugins.kubernetes.nemesis.pod_faults import UNSUPPORTED_ON_EXTERNAL, PodTraits
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.runs import leader_watch
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
 from onethrone.plugins.kubernetes.systems.extra_services import with_offered_services
@@ -67,9 +68,9 @@ class PodSystem(AttachedSystem):
 
 def find_system(plan: Plan, cluster: ConnectedPods, directory: str) -> PlacedSystem:
     """Returns the system that runs in the pods, as soon as its servers form a cluster. Raises UsageError."""
-    if plan.kubernetes.marks_leader:
+    if kubernetes_of(plan).marks_leader:
         plan = leader_watch.with_first_leader(plan, cluster.pods)
-    deadline = time.monotonic() + (SETTLING_S if plan.kubernetes.namespace else FORMING_S)
+    deadline = time.monotonic() + (SETTLING_S if kubernetes_of(plan).namespace else FORMING_S)
     while True:
         try:
             return _find_once(plan, cluster, directory)
@@ -80,7 +81,7 @@ def find_system(plan: Plan, cluster: ConnectedPods, directory: str) -> PlacedSys
 
 
 def _find_once(plan: Plan, cluster: ConnectedPods, directory: str) -> PlacedSystem:
-    table, planned = plan.kubernetes, unwrapped(system_of(plan))
+    table, planned = kubernetes_of(plan), unwrapped(system_of(plan))
     may_write = table.may_write and plan.workload.is_default and planned.profile().clients is not None
     running = find_servers(cluster.pods.attached, partial(_find_in_pod, cluster))
     servers = {
@@ -136,6 +137,6 @@ def _coordinators(plan: Plan, cluster: ConnectedPods, system: System) -> tuple[s
         if any(ipaddress.ip_address(address).is_loopback for address in addresses):  # each member has a sidecar
             used.update(plan.hosts.names)
         else:
-            pods = coordinators.pods_at(cluster.pods.kubectl, plan.kubernetes, addresses)
+            pods = coordinators.pods_at(cluster.pods.kubectl, kubernetes_of(plan), addresses)
             used.update(coordinators.hosts_of(name, pods, cluster.addresses))
-    return coordinators.deciding(plan.kubernetes, used)
+    return coordinators.deciding(kubernetes_of(plan), used)

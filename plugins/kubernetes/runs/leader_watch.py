@@ -23,6 +23,7 @@ from onethrone.plugins.kubernetes.cluster.hosts import PodHosts
 from onethrone.plugins.kubernetes.cluster.kubectl import Object
 from onethrone.plugins.kubernetes.cluster.leader_claims import LeaderClaims
 from onethrone.plugins.kubernetes.cluster.pods import Pod
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.systems.labeled import LabeledSettings
 
 FIRST_LEADER_S = 60.0
@@ -64,7 +65,7 @@ def _member_pods(plan: Plan, pods: PodHosts) -> dict[str, Object]:
 
 def _labeled_member(plan: Plan, pods: PodHosts) -> str:
     """Returns the only member that has the leader's label. Raises UsageError if there are none or several."""
-    label, members = plan.kubernetes.leader_label, _member_pods(plan, pods)
+    label, members = kubernetes_of(plan).leader_label, _member_pods(plan, pods)
     labeled = [host for host, pod in members.items() if has_label(pod, label)]
     if len(labeled) == 1:
         return labeled[0]
@@ -81,7 +82,7 @@ def _labeled_member(plan: Plan, pods: PodHosts) -> str:
 
 def _lease_holder(plan: Plan, pods: PodHosts) -> str:
     """Returns the member that holds the Lease. Raises UsageError if there is no such Lease, or no member holds it."""
-    name, where = plan.kubernetes.leader_lease, "[kubernetes] leader_lease"
+    name, where = kubernetes_of(plan).leader_lease, "[kubernetes] leader_lease"
     leases = {lease["metadata"]["name"]: lease for lease in pods.kubectl.get("leases")["items"]}
     if name not in leases:
         raise UsageError(
@@ -100,7 +101,7 @@ def _lease_holder(plan: Plan, pods: PodHosts) -> str:
 
 def _await_leader(plan: Plan, pods: PodHosts) -> str:
     """Waits until exactly one member is marked as the leader, and returns it. Raises UsageError on timeout."""
-    find = _labeled_member if plan.kubernetes.leader_label else _lease_holder
+    find = _labeled_member if kubernetes_of(plan).leader_label else _lease_holder
     until_s = time.monotonic() + (plan.time.boot_limit_s or FIRST_LEADER_S)
     while time.monotonic() < until_s:
         with contextlib.suppress(UsageError):
@@ -112,9 +113,9 @@ def _await_leader(plan: Plan, pods: PodHosts) -> str:
 def with_first_leader(plan: Plan, pods: PodHosts) -> Plan:
     """Waits for a leader, and returns the plan with a Lease's duration as the default `detect_s`. Raises UsageError."""
     _await_leader(plan, pods)
-    if not plan.kubernetes.leader_lease or own_settings(plan) != LabeledSettings():
+    if not kubernetes_of(plan).leader_lease or own_settings(plan) != LabeledSettings():
         return plan
-    lease = pods.kubectl.get(f"leases/{plan.kubernetes.leader_lease}")
+    lease = pods.kubectl.get(f"leases/{kubernetes_of(plan).leader_lease}")
     return plan.replace(system_settings=LabeledSettings(float(lease["spec"].get("leaseDurationSeconds", 0))))
 
 
@@ -122,7 +123,7 @@ class LeaderWatch:
     """Turns the changes of the members' pods and of the Lease into `state` ops."""
 
     def __init__(self, plan: Plan, pods: PodHosts, detect_s: float, monitor: ClusterMonitor, intake: Intake) -> None:
-        self._plan, self._pods, self._monitor, self._intake = plan.kubernetes, pods, monitor, intake
+        self._plan, self._pods, self._monitor, self._intake = kubernetes_of(plan), pods, monitor, intake
         self._lock = threading.Lock()
         self._claims = LeaderClaims(plan.hosts.names, _await_leader(plan, pods), detect_s)
         self._reported: dict[str, StateReport] = {}

@@ -101,9 +101,10 @@ def test_a_table_of_defaults_switches_nothing_on(path: Path) -> None:
 @pytest.mark.parametrize("line", ['label = "x"', "wipe = true", "size = 1", 'run_s = "sh"', 'run."rm -r x" = {}'])
 def test_any_value_needs_trust_unless_the_plugin_vouches_for_it(path: Path, line: str) -> None:
     path.write_text(f"[acme]\n{line}\n")
-    with installed_plugins(ACME), pytest.raises(trust.Untrusted) as caught:
-        file.load(path, of_run=True)
-    assert all(item.reaches_plug_in for item in caught.value.unsafe)
+    with installed_plugins(ACME):
+        with pytest.raises(trust.Untrusted) as caught:
+            file.load(path, of_run=True)
+        assert all(item.reaches_plug_in for item in caught.value.unsafe)
 
 
 def test_a_plugin_vouches_only_for_its_own_key_and_consent_is_dropped(path: Path) -> None:
@@ -124,3 +125,18 @@ def test_a_plugins_options_follow_the_cores_in_the_help() -> None:
         "Output:",
         "Widgets (plug-in acme):",
     ]
+
+
+@pytest.mark.slow
+def test_the_help_and_a_plan_of_0_6_load_only_declarations(path: Path) -> None:
+    path.write_text(EMPTY_TABLE_OF_0_6)
+    code = """
+import click, pathlib, sys
+from onethrone.harness.cli.run import run
+from onethrone.harness.plan import file, schema
+run.get_help(click.Context(run))
+assert schema.plugins_of(file.load(pathlib.Path(sys.argv[1]), of_run=True)) == ()
+print(*(name for name in sys.modules if name.startswith("onethrone.plugins.") and name.count(".") > 2))
+"""
+    output = subprocess.run([sys.executable, "-c", code, path], capture_output=True, text=True, check=True).stdout
+    assert [name for name in output.split() if not name.endswith(".plugin")] == []

@@ -23,6 +23,7 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.cli.commands import main
+from onethrone.harness.plan import keys as plan_keys
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
@@ -292,13 +293,18 @@ def text_keys(table: type, at: str = "") -> Iterator[str]:
 def test_every_text_of_a_plan_was_thought_about() -> None:
     """A new key is distrusted.  If it is plain data, list it in `trust`, or untrusted runs with it need --trust."""
     keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
+    keys |= {key for name in plan_keys.declared() for key in text_keys(plan_keys.part_type(name))}
+    of_plugins = {
+        "kubernetes": "manifests chart release values command directory image namespace members container "
+        "coordinators coordinator_hosts leader_label leader_lease pull_secret",
+        "attach": "unit container pid_file start log",
+        "applications": "name write body list values next_page read headers.x command upload files.x pypi env.x "
+        "restart file folder",
+    }
     assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {
-        *(f"kubernetes.{key}" for key in ("manifests", "chart", "release", "values", "command", "directory", "image")),
-        *(f"kubernetes.{key}" for key in ("namespace", "members", "container", "coordinators", "coordinator_hosts")),
-        *("kubernetes.leader_label", "kubernetes.leader_lease", "kubernetes.pull_secret"),
+        *(f"{table}.{key}" for table in plan_keys.declared() for key in of_plugins.get(table, "").split()),
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
-        *("hosts.ssh_config", "hosts.power_command", "hosts.directory", "guarantees", "workload.client"),
-        *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),
+        *("hosts.ssh_config", "hosts.power_command", "hosts.directory", "guarantees", "workload.client", "plugins"),
     }
 
 

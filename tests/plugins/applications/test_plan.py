@@ -19,7 +19,7 @@ from onethrone.harness.plan.trust import Trust
 from onethrone.harness.reproduce.shrink_on_hosts import pytest_file
 from onethrone.harness.results import shrink_file
 from onethrone.harness.runs.options import plan_of
-from onethrone.plugins.applications.plan.schema import ApplicationPlan
+from onethrone.plugins.applications.plan.schema import ApplicationPlan, applications_of
 from tests.journeys.command import onethrone
 from tests.support.paths import HISTORIES
 from tests.support.shrunk_tests import measured
@@ -65,7 +65,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig: pytes
 
 def applications(options: Any) -> tuple[ApplicationPlan, ...]:
     with ExitStack() as resources:
-        return plan_of(options, resources)[0].applications or ()
+        return applications_of(plan_of(options, resources)[0])
 
 
 def code_of(application: ApplicationPlan) -> str:
@@ -202,7 +202,7 @@ def test_a_campaign_plan_names_the_application_relative_to_itself(project: Path)
     plan = campaign_plans.load(Path("ci/night.toml"))
     run = campaign_plans.any_run(plan, plan.targets[0])
     assert run
-    assert [one.files["plan.toml"] for one in run.applications or ()] == [str(project / "plan.toml")] * 2
+    assert [one.files["plan.toml"] for one in applications_of(run)] == [str(project / "plan.toml")] * 2
 
 
 # ---- saved runs ------------------------------------------------------------------------------------------------------
@@ -213,7 +213,7 @@ def test_a_rerun_uses_the_saved_copy_and_says_what_has_changed(project: Path) ->
     fix(project)
     with ExitStack() as resources:
         plan, notices = plan_of({"schedule": run}, resources)
-    assert "the-bug" in code_of(*plan.applications or ())
+    assert "the-bug" in code_of(*applications_of(plan))
     assert "does not include your changes to client.py" in " ".join(map(str, notices))
 
 

@@ -13,7 +13,7 @@ from onethrone.harness.plan.schema import Plan, ensemble_of, roles_of, system_of
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.plugins.applications.checker.run_part import application_services
 from onethrone.plugins.applications.plan import checks as application_checks
-from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan
+from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
 
 
 @pytest.fixture
@@ -35,7 +35,7 @@ def test_the_history_has_the_label_and_a_deadline(plan: Plan, stated_s: int, dea
 
 
 def test_faults_reach_only_an_application_with_a_command(plan: Plan) -> None:
-    plan = plan.replace(applications=(*(plan.applications or ()), ApplicationPlan(command="true")))
+    plan = plan.replace(applications=(*(applications_of(plan)), ApplicationPlan(command="true")))
     assert list(run_of(plan).services) == ["app", CLIENT_HOST]
     assert application_services(run_of(plan)) == ["app"]
     assert roles_of(plan, system_of(plan)).services == ("app",)

@@ -18,6 +18,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.options import plan_of
 from onethrone.plugins.kubernetes.cluster import host_names, install, pods
 from onethrone.plugins.kubernetes.plan import copies as kubernetes_copies
+from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 
@@ -127,7 +128,7 @@ def test_a_saved_run_needs_new_consent_for_another_cluster() -> None:
     point_kubectl_at("second-uid")
     with pytest.raises(UsageError, match="is second-uid, not first-uid"):
         load(plan)
-    assert load(plan, allow_context="mine").kubernetes.allowed_cluster == "second-uid"
+    assert kubernetes_of(load(plan, allow_context="mine")).allowed_cluster == "second-uid"
 
 
 @pytest.mark.parametrize("source", ['namespace = "shop"', 'command = "exit 1"'])
@@ -146,13 +147,13 @@ def test_a_dry_run_estimates_the_length_of_a_default_run(options: tuple[str, ...
 def test_only_your_own_unchanged_run_keeps_its_consent() -> None:
     run = saved_run()
     shutil.rmtree("project")
-    assert load(run / "plan.toml").kubernetes.is_allowed
+    assert kubernetes_of(load(run / "plan.toml")).is_allowed
     shutil.copytree(run, "copy")
     with pytest.raises(UsageError, match=r"(?s)kind: StatefulSet.*--trust"):
         load("copy/plan.toml", allow_context="mine")
     with pytest.raises(UsageError, match="you have not allowed it"):
         load("copy/plan.toml", trust=True)
-    assert load("copy/plan.toml", trust=True, allow_context="theirs").kubernetes.context == "theirs"
+    assert kubernetes_of(load("copy/plan.toml", trust=True, allow_context="theirs")).context == "theirs"
     next(run.rglob("set.yaml")).write_text("kind: ClusterRoleBinding")
     with pytest.raises(UsageError, match="this run is untrusted"):
         load(run / "plan.toml")
@@ -176,7 +177,7 @@ def test_only_your_own_unchanged_run_keeps_its_consent() -> None:
 )
 def test_a_file_with_a_secret_is_not_copied(text: str, is_copied: bool) -> None:
     Path("project/more.yaml").write_text(text)
-    table = kubernetes_copies.with_copies(file.read(Path("project/k8s.toml")).kubernetes, Path("run"))
+    table = kubernetes_copies.with_copies(kubernetes_of(file.read(Path("project/k8s.toml"))), Path("run"))
     assert any(Path("run").rglob("more.yaml")) == is_copied
     assert Path("run", table.manifests[1]).read_text() == text
 
@@ -194,7 +195,7 @@ def test_the_receiver_of_a_pack_supplies_the_file_with_the_secret() -> None:
     assert "first-uid" not in plan.read_text()
     with pytest.raises(UsageError, match=r"--upload PATH/TO/more\.yaml"):
         load(plan, trust=True, allow_context="theirs")
-    table = load(plan, trust=True, allow_context="theirs", upload=["project/more.yaml"]).kubernetes
+    table = kubernetes_of(load(plan, trust=True, allow_context="theirs", upload=["project/more.yaml"]))
     assert [Path(path).relative_to(Path.cwd()).parts[0] for path in table.manifests] == ["received", "project"]
 
 

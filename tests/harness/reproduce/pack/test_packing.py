@@ -28,6 +28,7 @@ from onethrone.harness.results import shrink_file
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
 from onethrone.harness.util.masking import Mask
+from onethrone.plugins.attach.plan import attach_of
 from onethrone.plugins.compose import file as compose_file
 from onethrone.plugins.system_files import schema
 from tests.journeys.command import onethrone
@@ -286,7 +287,7 @@ def test_the_command_that_starts_an_attached_server_comes_back(monkeypatch: pyte
     assert not files_with(SECRET)
     Path("config").touch()
     options = ("--set", "password=mine", "-F", "config", "--yes-i-own-these-hosts")
-    assert "PASSWORD=mine " in plan_that_runs(monkeypatch, "run", "--schedule", "sent.zip", *options).attach.start
+    assert "PASSWORD=mine " in attach_of(plan_that_runs(monkeypatch, "run", "--schedule", "sent.zip", *options)).start
 
 
 @pytest.mark.slow
