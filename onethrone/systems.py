@@ -27,7 +27,6 @@ from onethrone.checker.model.schema import KnownLimit, LookupTimes, Members
 from onethrone.checker.text.vocabulary import RAFT, Vocabulary
 from onethrone.extension import offers_to
 from onethrone.harness.systems.interface import (
-    CandidateTraits,
     ClientSpec,
     Command,
     DesignedExit,
@@ -102,7 +101,6 @@ from onethrone.harness.workloads.interface import (
 __all__ = [
     "RAFT",
     "BurstLimits",
-    "CandidateTraits",
     "ClientError",
     "ClientNotStarted",
     "ClientSpec",

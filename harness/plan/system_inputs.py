@@ -41,6 +41,10 @@ class SystemInputs:
         """Returns the other system files that this one names, with absolute paths and their own settings."""
         return []
 
+    def with_nested(self, path: Path, nested: notation.SystemSpec) -> bytes:
+        """Returns the content of a copy that works in any folder, and names this file in place of the `nested` one."""
+        raise NotImplementedError(f"{path} names no other system file")
+
     def listing(self, path: Path) -> list[str]:
         """Returns lines that show everything that the file could run. Never show a file from outside the run."""
         return [f"{file}:\n{shown_text(file)}" for file in (path, *copies_of(path))]

@@ -7,11 +7,10 @@ itself, but describes the system with two methods:
     server(host)    a `ServerSpec`: how to start the server on that host, and how to parse what it reports
 
 Both return plain values, so systems can be combined. A mixed cluster takes each host's spec from a different system
-(`mixed`). A lease-based election takes it from the lock service or from a candidate (`lease.system`). Attaching to
-running servers replaces the spec's command (`attached`).
+(`mixed`), and plug-ins wrap a system to replace its commands or to add hosts.
 
-Three protocols are optional: `SupportsAttach`, `SupportsImport` and `Versioned`. So is the class attribute
-`OLDEST_RELEASES`, a tuple of `OldestRelease`.
+The protocols `SupportsImport` and `Versioned` are optional, and plug-ins define more, such as `SupportsAttach`. The
+class attribute `OLDEST_RELEASES`, a tuple of `OldestRelease`, is optional too.
 
 The contract:
 
@@ -48,7 +47,6 @@ from onethrone.harness.systems.packages.program import Program as Program  # noq
 from onethrone.harness.systems.reports import LogParser, ReportedError, StateReport, StoredState
 from onethrone.harness.systems.sandbox import HealthCheck, Sandbox
 from onethrone.harness.workloads.interface import Clients, Connect, RoutedClient
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
 """The type for a port number in `SystemSettings`. A plan with a value outside 1 to 65535 is rejected."""
@@ -397,25 +395,6 @@ class MemberRoles:
     delays_s: Mapping[str, float] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, kw_only=True)
-class CandidateTraits:
-    """Properties that all candidates for a lease share.
-
-    Attributes:
-        first_work_s: The maximum time in seconds from the start of the candidates until one works as leader.
-        prints_act_lines: Whether they print `ACT` lines. If not, a pattern or a probe detects who works as leader.
-        libraries: The candidates' programs and packages, each with its version, or "" if that is unknown.
-        usual_hosts: The default number of hosts for the lock service and the candidates together.
-        store_detect_s: The lock service's `Timing.detect_s`, if it is a replicated database, and otherwise 0.
-    """
-
-    first_work_s: float = 0.0
-    prints_act_lines: bool = True
-    libraries: Mapping[str, str] = field(default_factory=dict)
-    usual_hosts: int = 0
-    store_detect_s: float = 0.0
-
-
 @dataclass(frozen=True)
 class Profile:
     """Describes a system as a whole, including its guarantees. It may depend on the cluster and the settings.
@@ -448,11 +427,8 @@ class Profile:
         provisional: Whether the members and guarantees are only a guess, to be replaced after a first boot.
         assumptions: What was assumed about the system, one sentence each. A run prints them when it starts.
         inferred: What is only a guess, and so never fails a run (see `RunOp.inferred`).
-        lease: The lease that the `candidates` compete for. None if the servers elect a leader among themselves.
         replication: How the primary is replaced, if a DCS or Sentinels coordinate failover. None if the servers vote.
         limits: With `replication`, what the guarantees tolerate: `lost_writes`, `lost_writes_s` and `two_primaries_s`.
-        candidates: For each candidate's host, the hosts of the lock service whose addresses it was given.
-        candidate_traits: Everything else that the harness needs to know about the candidates.
         services: Supporting services, such as a proxy or a setup job (see `service`). Each gets its own host, in
             addition to the hosts in the plan. Services are not part of the `Ensemble`, and no guarantee covers them. A
             fault can target a service by name, or as one of the coordinators.
@@ -488,11 +464,8 @@ class Profile:
     provisional: bool = False
     assumptions: Sequence[str] = ()
     inferred: Mapping[str, str] = field(default_factory=dict)
-    lease: LeaseTerms | None = None
     replication: Replication | None = None
     limits: Mapping[str, float] = field(default_factory=dict)
-    candidates: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    candidate_traits: CandidateTraits = field(default_factory=CandidateTraits)
     services: Sequence[ServerSpec] = ()
     usual_hosts: int = 0
     renewal_s: float = 0.0
@@ -502,11 +475,6 @@ class Profile:
     election: ElectionKind = AMONG_SERVERS
     plugins: Sequence[str] = ()
     parts: Parts = NO_PARTS
-
-    @property
-    def lease_time_s(self) -> float:
-        """The lease duration, which is the unit of time for its schedules. 0 if there is no lease."""
-        return self.lease.duration_s if self.lease else 0.0
 
     @property
     def default_port(self) -> int:

@@ -30,11 +30,8 @@ from onethrone.harness import UsageError
 FILE = ".toml"
 """The suffix of a system file."""
 
-COMPOSE_FILES = (".yaml", ".yml")
-"""The suffixes of a Compose file, which can be used wherever a system file can."""
-FILES = (FILE, *COMPOSE_FILES)
-COMPOSE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-"""The files that Compose looks for in a folder, in its order."""
+FILES = (FILE, ".yaml", ".yml")
+"""The suffixes that make a name a file. A plug-in's `system_loaders` decide how the file is read."""
 
 NO_IMAGES = "To test a container image, use it in a Compose file or a system file (see docs/compose.md)"
 
@@ -72,11 +69,6 @@ def is_file(text: str) -> bool:
     A path that contains a comma or `=` counts only if the file exists.
     """
     return text.endswith(FILES) and (not {",", "="} & set(text) or os.path.isfile(text))
-
-
-def is_compose_file(path: str | os.PathLike[str]) -> bool:
-    """Returns True if the path has the suffix of a Compose file. The file is not opened."""
-    return os.fspath(path).endswith(COMPOSE_FILES)
 
 
 def parse(text: str) -> SystemSpec:

@@ -28,15 +28,13 @@ from onethrone.harness.systems import conformance, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.logs.log_formats import LogFormat, LogFormatFiles, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
-from onethrone.harness.systems.notation import FILES, NO_IMAGES, is_compose_file
+from onethrone.harness.systems.notation import FILES, NO_IMAGES
 from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.formats import toml
 
 SYSTEMS: ExtensionPoint[Named[type[System]] | InstalledFile] = ExtensionPoint("systems")
 SYSTEM_LOADERS: ExtensionPoint[SystemLoader[type[System]]] = ExtensionPoint("system_loaders")
 DEFAULT = "onethrone"
-LABELED = "labeled"
-"""The system of a Kubernetes plan with `leader_label` or `leader_lease`. It is not listed, as it cannot be started."""
 
 
 def _built_in() -> type[System]:
@@ -114,16 +112,6 @@ def sets_hosts(name: str) -> bool:
     """Returns True if the system's file decides how many hosts a run has."""
     loader = loader_of(name)
     return loader is not None and loader.sets_hosts
-
-
-def is_lease(name: str) -> bool:
-    """Returns True if this is the path of a system file for a lease-based election. The file is not validated."""
-    return _has_key(name, "store") and not _has_key(name, "compose")
-
-
-def is_compose(name: str) -> bool:
-    """Returns True for the path of a Compose file, or of a system file that refers to one. Nothing is validated."""
-    return is_compose_file(name) or _has_key(name, "compose")
 
 
 @cache

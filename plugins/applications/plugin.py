@@ -193,12 +193,13 @@ def _campaign_planning() -> CampaignPlanning:
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
+    needs=("system_files",),
+    extends=("dask", "images", "kubernetes"),
     campaigns=(
         Campaigning(
             planning=_campaign_planning, tests=_regression_tests, series=_series_rules, counting=_campaign_counting
         ),
     ),
-    extends=("dask",),
     offers=(
         Offer("kubernetes", "applications", _services_in_pods),
         Offer("onethrone.systems", "Application", _routed_client),

@@ -33,10 +33,10 @@ def _advisor() -> Advisor:
 PLUGIN = Plugin(
     name="bisect",
     summary="Finds the release that fixed or introduced a bug.",
+    extends=("serve",),
     commands=(
         Subcommand("bisect", "Find the release that fixed or introduced a bug.", "Reproduce a failure", _command),
     ),
-    extends=("serve",),
     offers=(Offer("serve", "bisect", _listing),),
     advisors=(_advisor,),
 )

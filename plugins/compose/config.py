@@ -19,11 +19,12 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
-from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems import registry
 from onethrone.harness.util import secret_detection
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.masking import Mask
 from onethrone.plugins.compose import secrets
+from onethrone.plugins.compose.plugin import FILE_NAMES
 from onethrone.plugins.images import tools
 
 DEADLINE_S = 60
@@ -69,7 +70,7 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     except OSError as error:
         raise UsageError(f"cannot read the file: {error.strerror}", where=str(path)) from None
     overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
-    overrides = overrides[:1] if path.name in notation.COMPOSE_NAMES else []
+    overrides = overrides[:1] if path.name in FILE_NAMES else []
     tool = tools.command("docker-compose")
     whole = [*tool, *(f"--file={file}" for file in (path, *overrides)), "config", "--format=json"]
     # This command reads an empty project, so that we can mask the secrets even if Compose rejects the real one.

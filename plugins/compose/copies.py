@@ -24,11 +24,11 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness import UsageError
-from onethrone.harness.systems.notation import is_compose_file
 from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.plugins.compose import mounts
 from onethrone.plugins.compose.model import Model
 from onethrone.plugins.images.containers import VolumeFile
+from onethrone.plugins.system_files.sources import is_compose_file
 
 KEY = "x-onethrone"
 MOUNT_PREFIX = "@mount"

@@ -34,6 +34,7 @@ from onethrone.plugins.compose.recognition import ServiceLog, Tier
 from onethrone.plugins.compose.system import format_of, formats, members_of, project_of
 from onethrone.plugins.images.containers import Service
 from onethrone.plugins.system_files import schema
+from onethrone.plugins.system_files.sources import is_compose_file
 from onethrone.plugins.system_files.tables import AssumedTable, SystemFile
 
 TEMPLATE = Path(__file__).with_name("template.toml")
@@ -170,7 +171,7 @@ class _FirstBoot(NamedTuple):
     @property
     def _in_file(self) -> str:
         """The opening words of a remedy that involves editing a system file."""
-        if not notation.is_compose_file(self.path):
+        if not is_compose_file(self.path):
             return "In this file,"
         quoted_path = shlex.quote(_display_path(self.path))
         return f"Create a system file with `onethrone system init --from {quoted_path}`. In that file,"
@@ -463,7 +464,7 @@ def propose(
     The new file keeps the keys of the user's file `path`. The suggested command includes `variables` and `options`. If
     no pattern can identify the leader, this returns without writing anything.
     """
-    is_bare = notation.is_compose_file(path)
+    is_bare = is_compose_file(path)
     own = {"compose": os.path.relpath(path)} if is_bare else schema.read_document(path)
     text, findings = proposal.system_file(trial, ({"ports": list(ports)} if ports else {}) | own, has_reader=has_reader)
     if not text:

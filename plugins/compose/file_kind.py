@@ -6,10 +6,10 @@ from pathlib import Path
 
 from onethrone.harness.plan.options import Options
 from onethrone.harness.systems import notation, registry
-from onethrone.plugins.compose.names import is_compose_file
 from onethrone.plugins.system_files import schema
 from onethrone.plugins.system_files.file_kinds import FileKind, WrittenFile
 from onethrone.plugins.system_files.scaffold import checked_name, write_new
+from onethrone.plugins.system_files.sources import is_compose_file
 
 
 class ComposeFileKind(FileKind):

@@ -44,6 +44,7 @@ from onethrone.harness import HarnessError, UsageError, joined
 from onethrone.harness.plan import original_system
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
+from onethrone.harness.plan.system_inputs import inputs_of
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn
@@ -76,8 +77,6 @@ from onethrone.plugins.compose.proposal import LogTrial
 from onethrone.plugins.compose.recognition import ServiceLog, Tier, coordinates
 from onethrone.plugins.compose.trial import USUALLY_S, TrialRun
 from onethrone.plugins.images import sources as images
-from onethrone.plugins.leases.systems import file as lease_file
-from onethrone.plugins.leases.systems import from_options
 from onethrone.plugins.system_files import in_force, schema
 from onethrone.plugins.system_files.commands_on_host import PREFIX
 from onethrone.plugins.system_files.in_force import InForceAnswer
@@ -189,8 +188,8 @@ def complete_lease_file(
             return path
         settings = tuple(variables.without_variables(store_file, store.settings))
         result = resources.enter_context(files.temporary_folder()) / path.name
-        written = lease_file.with_store(path, store._replace(name=str(store_file), settings=settings))
-        result.write_bytes(from_options.to_toml(written))
+        written = inputs_of(path).with_nested(path, store._replace(name=str(store_file), settings=settings))
+        result.write_bytes(written)
         original_system.write_note(original_system.find_original(path), result)
         return result
 

@@ -14,10 +14,10 @@ from onethrone.harness.util.filesystem.saved_copies import is_in_run, shown_text
 from onethrone.harness.util.formats.toml import Document
 from onethrone.plugins.compose import copies
 from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.compose.names import is_compose_file
 from onethrone.plugins.compose.variables import without_variables
 from onethrone.plugins.system_files import schema, sources
 from onethrone.plugins.system_files.inputs import TomlInputs
+from onethrone.plugins.system_files.sources import is_compose_file
 
 
 class ComposeInputs(TomlInputs):

@@ -16,7 +16,7 @@ from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.harness.util.secret_detection import WELL_KNOWN
 from onethrone.plugins.compose import copies
 from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.compose.names import is_compose_file
+from onethrone.plugins.system_files.sources import is_compose_file
 
 KIND = "compose"
 _DIALECT = Dialect(WELL_KNOWN, unescape=lambda text: text.replace("$$", "$"))

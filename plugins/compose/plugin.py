@@ -87,8 +87,9 @@ def _campaign_planning() -> CampaignPlanning:
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
+    needs=("attach", "images", "system_files"),
+    extends=("applications", "dask"),
     campaigns=(Campaigning(planning=_campaign_planning),),
-    extends=("dask",),
     offers=(
         Offer("onethrone system", "compose", _file_kind),
         Offer("applications", "compose", _published_ports),

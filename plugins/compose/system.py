@@ -34,7 +34,7 @@ from onethrone.checker.interface import Need
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.systems import notation, registry, services, timeouts
+from onethrone.harness.systems import registry, services, timeouts
 from onethrone.harness.systems.interface import (
     ClientSpec,
     Ensemble,
@@ -65,6 +65,7 @@ from onethrone.plugins.images.containers import Container, Service
 from onethrone.plugins.system_files import guarantees, in_force, log_format, placeholders, programs, schema
 from onethrone.plugins.system_files.catalog import descriptions
 from onethrone.plugins.system_files.log import PatternLogParser
+from onethrone.plugins.system_files.sources import is_compose_file
 from onethrone.plugins.system_files.system import TomlSystem, first_comment, settings_class, with_settings
 from onethrone.plugins.system_files.tables import SERVER_COMMANDS, SystemFile
 
@@ -119,7 +120,7 @@ def _class_of(written: Document, path: Path, project: Project) -> type[System]:
     file = schema.parse(document, path)
 
     class FromFile(ComposeSystem):
-        __doc__ = "" if notation.is_compose_file(path) else first_comment(path)
+        __doc__ = "" if is_compose_file(path) else first_comment(path)
         Settings = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
         member_hosts = tuple(map(services.host_of, members_of(file, project)))
         _has_own_patterns = bool(own.sources("leads"))

@@ -33,6 +33,7 @@ def _client_setup() -> object:
 PLUGIN = Plugin(
     name="etcd",
     summary="Tests etcd.",
+    extends=("attach", "compose", "images", "leases", "system_files"),
     offers=(
         Offer("attach", "etcd", _client_setup),
         Offer("compose", "etcd", _compose_knowledge),

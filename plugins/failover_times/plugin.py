@@ -28,11 +28,8 @@ def _rounds() -> object:
 PLUGIN = Plugin(
     name="failover_times",
     summary="Measures how long failovers take.",
+    extends=("serve", "system_files"),
     commands=(Subcommand("failover", "Measure how long failovers take.", "Test your system", _command),),
-    extends=(
-        "system_files",
-        "serve",
-    ),
     offers=(
         Offer("system_files.check", "failovers", _rounds),
         Offer("serve", "failover", _listing),

@@ -21,8 +21,8 @@ from typing import Literal, NamedTuple
 from onethrone.extension import PluginError
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages.program_cache import Platform, UnavailableProgram
+from onethrone.harness.systems.programs import fetched
 from onethrone.harness.util.filesystem import user_dirs
-from onethrone.plugins.conda import conda
 
 Name = Literal["docker-compose", "skopeo", "umoci", "crun"]
 
@@ -111,7 +111,7 @@ def _from_conda_forge(name: Name) -> Path:
     if key not in _fetched or not _fetched[key].exists():
         here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
         try:
-            _fetched[key] = _in_use.enter_context(conda.fetched(name, "", here)).path / "bin" / name
+            _fetched[key] = _in_use.enter_context(fetched(Program(name, conda=name), here)).path / "bin" / name
         except (UnavailableProgram, PluginError) as error:
             raise UnavailableProgram(f"{problem}\n{error}", remedy=remedy) from None
     return _fetched[key]

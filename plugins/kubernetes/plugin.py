@@ -11,7 +11,7 @@ from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.platforms import PlatformLoaders
 from onethrone.declarations.scenarios import ScenarioNames
 from onethrone.declarations.systems import SystemLoader, Unlisted
-from onethrone.extension import Named
+from onethrone.extension import Named, Offer
 from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
@@ -209,9 +209,18 @@ def _campaign_planning() -> CampaignPlanning:
     return KubernetesCampaigns()
 
 
+def _wait_wording() -> object:
+    from onethrone.plugins.kubernetes.checker.checks import PodWaits
+
+    return PodWaits()
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
+    needs=("attach", "images"),
+    extends=("applications",),
+    offers=(Offer("applications.waits", "kubernetes", _wait_wording),),
     campaigns=(Campaigning(planning=_campaign_planning, tests=_regression_tests, series=_series_rules),),
     systems=(Unlisted("labeled", _labeled),),
     system_loaders=(SystemLoader(noun="Kubernetes manifest", refuse=_refuse_as_system),),

@@ -11,12 +11,13 @@ from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.plan import original_system
 from onethrone.harness.plan.option_steps import OptionSteps
 from onethrone.harness.plan.options import OptionValues
-from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems import notation
 from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.leases.systems import file, from_options, stores
 from onethrone.plugins.leases.systems.from_options import CandidateOptions
+from onethrone.plugins.leases.systems.parts import is_lease
 
 EXAMPLE = Message(Option("store", "kubernetes"), " ", Option("candidate", "./my-operator"))
 KEYWORDS = ("store", "candidate", "lease_time_s", "stores", "pypi", "upload", "probe")
@@ -169,7 +170,7 @@ def _with_overrides(system: str, options: CandidateOptions) -> str:
     Raises UsageError unless `system` is the system file of a lease test that reads those values from settings.
     """
     path, first = notation.file_in(system), _given(options)[0].keyword
-    if first in ("candidate", "pypi", "upload", "probe") or not (path and registry.is_lease(path)):
+    if first in ("candidate", "pypi", "upload", "probe") or not (path and is_lease(path)):
         remedy: Text = Message("Pass either a system, or options such as ", EXAMPLE, ".")
         raise UsageError(Message(Option(first), f" cannot be combined with the system {system}"), remedy=remedy)
     document = toml.read(Path(path), noun="system file")

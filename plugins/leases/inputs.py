@@ -14,7 +14,8 @@ from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.filesystem.saved_copies import is_in_run
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document
-from onethrone.plugins.leases.systems.file import CANDIDATES, parse, store_copy, store_file, store_of
+from onethrone.plugins.leases.systems.file import CANDIDATES, parse, store_copy, store_file, store_of, with_store
+from onethrone.plugins.leases.systems.from_options import to_toml
 from onethrone.plugins.leases.systems.parts import is_lease
 from onethrone.plugins.system_files import schema
 from onethrone.plugins.system_files.inputs import TomlInputs
@@ -26,6 +27,9 @@ class LeaseInputs(TomlInputs):
     def nested(self, path: Path, settings: SettingValues = None) -> list[notation.SystemSpec]:
         store = store_file(schema.document_of(path), path, settings)
         return [store] if store else []
+
+    def with_nested(self, path: Path, nested: notation.SystemSpec) -> bytes:
+        return to_toml(with_store(path, nested))
 
     def effects(self, document: Document, path: Path) -> list[str]:
         lines = []

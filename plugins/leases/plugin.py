@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -230,17 +231,20 @@ def _campaign_planning() -> CampaignPlanning:
     return LeaseCampaigns()
 
 
+def _system_part(name: str) -> object:
+    from onethrone.plugins.leases.systems import parts
+
+    return getattr(parts, name)
+
+
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
+    needs=("images", "system_files"),
+    extends=("bisect", "dask", "failover_times", "known_bugs"),
     campaigns=(Campaigning(planning=_campaign_planning, series=_series_rules, counting=_campaign_counting),),
-    extends=(
-        "known_bugs",
-        "bisect",
-        "failover_times",
-        "dask",
-    ),
     offers=(
+        *(Offer("onethrone.systems", name, partial(_system_part, name)) for name in ("CandidateTraits", "Heartbeat")),
         Offer("onethrone list", "stores", _store_list),
         Offer("known_bugs", "leases", _known_bugs),
         Offer("onethrone system", "leases", _file_kind),

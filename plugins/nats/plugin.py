@@ -32,6 +32,8 @@ def _client_setup() -> object:
 PLUGIN = Plugin(
     name="nats",
     summary="Tests NATS JetStream.",
+    needs=("pypi",),
+    extends=("attach", "compose", "images", "system_files"),
     offers=(
         Offer("attach", "nats", _client_setup),
         Offer("compose", "nats", _compose_knowledge),

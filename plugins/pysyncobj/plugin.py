@@ -20,5 +20,6 @@ def _system() -> type[System]:
 PLUGIN = Plugin(
     name="pysyncobj",
     summary="Tests the Raft library pysyncobj.",
+    needs=("pypi",),
     systems=(Named("pysyncobj", _system),),
 )

@@ -62,8 +62,9 @@ def _campaign_planning() -> CampaignPlanning:
 PLUGIN = Plugin(
     name="system_files",
     summary="Tests a system that a TOML file describes.",
+    needs=("images",),
+    extends=("attach", "dask"),
     campaigns=(Campaigning(planning=_campaign_planning),),
-    extends=("dask",),
     offers=(
         Offer("log formats", "toml", _log_formats),
         Offer("dask", "system_files", _worker_inputs),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
@@ -71,3 +72,8 @@ def copy(sources: Iterable[str], system_file: Path, target: Path) -> None:
             note_origin(system_file, target)
         else:
             copy_path(target, source).write_bytes(content)
+
+
+def is_compose_file(path: str | os.PathLike[str]) -> bool:
+    """Returns True if the path has the suffix of a Compose file. The file is not opened."""
+    return os.fspath(path).endswith((".yaml", ".yml"))

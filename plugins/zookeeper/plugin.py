@@ -33,6 +33,7 @@ def _client_setup() -> object:
 PLUGIN = Plugin(
     name="zookeeper",
     summary="Tests Apache ZooKeeper.",
+    extends=("attach", "compose", "leases", "system_files"),
     offers=(
         Offer("attach", "zookeeper", _client_setup),
         Offer("compose", "zookeeper", _compose_knowledge),

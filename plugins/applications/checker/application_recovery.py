@@ -32,6 +32,7 @@ from onethrone.checker.facts.conditions import leaders
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.facts.writes import Attempt
+from onethrone.checker.guarantees.details.wait_messages import WaitWording
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType, by_number
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
@@ -40,6 +41,7 @@ from onethrone.checker.model.results import Reason, Result, ViolationRecord, for
 from onethrone.checker.model.wording import Phrases
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations.findings import Findings
+from onethrone.extension import offered, offers_to
 from onethrone.plugins.applications.checker import causes as application_causes
 from onethrone.plugins.applications.checker import cluster_share, outages
 from onethrone.plugins.applications.checker import recovery_rules as rules
@@ -48,7 +50,6 @@ from onethrone.plugins.applications.checker.gaps import DowntimeGap, ProxyGap, R
 from onethrone.plugins.applications.checker.outages import Outage
 from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
 from onethrone.plugins.applications.checker.run_part import applications_of
-from onethrone.plugins.kubernetes.checker import marked_leaders
 
 ERROR_CHARS: Final = 200
 
@@ -138,7 +139,8 @@ def _add_missed_deadline(
     error, _ = outages.commonest_error(answered)
     recovered_at = cluster_share.cluster_recovered_at(table, outage.since, until)
     blame = application_causes.blame(table, application, wait)
-    if stale := marked_leaders.describe_stale_labels(table, wait.overdue_at):
+    stale, stale_advice = _stale_label(table, wait.overdue_at) or ("", "")
+    if stale:
         blame = application_causes.Responsibility(stale)
     symptom = f"{name} was down for {_format(until - outage.since)}"
     numbers = {"waited_s": seconds(wait.counted.length_ns), "deadline_s": seconds(wait.deadline_ns)}
@@ -158,7 +160,7 @@ def _add_missed_deadline(
     finding.numbers["cluster_s"] = seconds(recovered_at - outage.since)
     if outage.is_over:
         finding.numbers["recovered_s"] = seconds(until - outage.since)
-    if marked_leaders.marker(table):
+    if _marker(table):
         finding.numbers["marked_leader"] = 1
     if blame.is_application:
         finding.numbers["application_responsible"] = 1
@@ -166,8 +168,20 @@ def _add_missed_deadline(
     if blame.suspect:
         finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
     elif stale:
-        finding.advice, finding.numbers["stale_label"] = marked_leaders.STALE_LABEL_ADVICE, 1
+        finding.advice, finding.numbers["stale_label"] = stale_advice, 1
     findings.append(finding, (), uncertainty)
+
+
+def _marker(table: Table) -> str | None:
+    return table.run.replication.marker if table.run.replication else None
+
+
+def _stale_label(table: Table, time: int) -> tuple[str, str] | None:
+    """Asks the `WaitWording` that each of the run's plug-ins offers to "applications.waits", under its own name."""
+    for plugin, load in offers_to("applications.waits").items():
+        if plugin in table.run.plugins and (stale := offered(load, WaitWording).stale_label(table, time)):
+            return stale
+    return None
 
 
 def _requests_during(outage: Outage, wait: GapPiece) -> Sequence[Attempt]:
@@ -180,7 +194,7 @@ def _describe_situation(table: Table, outage: Outage, wait: GapPiece) -> str:
     """Returns a clause such as "n2 accepted writes, and the old primary n1 refused connections"."""
     time, word = wait.overdue_at, table.run.words.leader
     serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'the cluster'} accepted writes"
-    if marker := marked_leaders.marker(table):  # nothing shows whether that leader worked
+    if marker := _marker(table):  # nothing shows whether that leader worked
         serving = f"{join_with_and(sorted(leaders(table).at(time))) or 'a pod'} had {marker}"
     if not any(fault.effects for fault in table.faults_at(time)):
         return f"{serving} and all faults were healed"

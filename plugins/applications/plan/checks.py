@@ -328,7 +328,7 @@ def problems_of_each(plan: Plan) -> list[list[Problem]]:
 
 def _why_no_applications(plan: Plan) -> Message | None:
     """Returns an error message if the plan is a lease test or has too many applications, and otherwise None."""
-    if registry.is_lease(plan.system):
+    if "leases" in registry.plugins_of(plan.system):
         return Message(
             "a lease test cannot have applications, because its candidates are the program under test. To test an "
             "application, name its database with ",

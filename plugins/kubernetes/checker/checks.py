@@ -36,9 +36,9 @@ class PodChecks(Checks):
                 stat_labels={**guarantee.stat_labels, **PodExits.counted},
             )
         if guarantee.name == "convergence":
-            return replace(guarantee, check=partial(convergence.check, wording=_PodWaits()))
+            return replace(guarantee, check=partial(convergence.check, wording=PodWaits()))
         if guarantee.name == "gray-failures":
-            return replace(guarantee, check=partial(gray_failures.check, wording=_PodWaits()))
+            return replace(guarantee, check=partial(gray_failures.check, wording=PodWaits()))
         return guarantee
 
     def disturbances(self, table: Table) -> Iterator[Reason]:
@@ -56,7 +56,9 @@ class PodChecks(Checks):
         return PodVerdict(clauses) if clauses else None
 
 
-class _PodWaits(WaitWording):
+class PodWaits(WaitWording):
+    """Explains long waits in terms of pods."""
+
     def boot_advice(self, table: Table, hosts: list[str]) -> str:
         """Points to the usual reason why a new pod does not rejoin: its peers cannot find it."""
         return (

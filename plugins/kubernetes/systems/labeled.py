@@ -15,7 +15,6 @@ from onethrone.checker import catalog
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.text.vocabulary import Vocabulary
-from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import (
     Command,
     Ensemble,
@@ -27,6 +26,7 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.reports import ServerReport
 from onethrone.plugins.attach.system import LOG, ConfiguredServers, RunningServer
+from onethrone.plugins.kubernetes.plan.schema import LABELED
 
 DEFAULT_DETECT_S = 30.0
 """The default of Patroni's `ttl` and of Sentinel's `down-after-milliseconds`. Most other systems are faster."""
@@ -85,7 +85,7 @@ class Labeled:
         formula = f"a guess: twice the {detect_s:g} s to detect a failure, plus {PROMOTION_S:g} s"
         guess = f"a failover should take at most {deadline_s:g} s; to enforce a deadline, set --failover-deadline"
         return Profile(
-            registry.LABELED,
+            LABELED,
             [GuaranteeSpec("convergence", "within", deadline_s, formula), *unenforced],
             # The real failure detector may be much faster than `detect_s`, so even a brief fault explains a failover.
             Timing(detect_s=detect_s, detection_s=min(1.0, detect_s / 2), boot_deadline_s=BOOT_S),

@@ -34,6 +34,7 @@ from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, out_of_range
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.systems import stores, work_reports
+from onethrone.plugins.leases.systems.parts import is_lease
 from onethrone.plugins.system_files import commands_on_host, images, placeholders, programs, schema, sources
 from onethrone.plugins.system_files.tables import Patterns, PeersTable, Texts, declared_s
 
@@ -235,7 +236,7 @@ def store_problem(text: str) -> str | None:
     if notation.is_file(name):
         if not os.path.isfile(name):
             return f"the file {name} does not exist"
-        return f"{name} describes candidates, not a lock service" if registry.is_lease(name) else None
+        return f"{name} describes candidates, not a lock service" if is_lease(name) else None
     if name == NO_STORE and text != name:
         return f'"{NO_STORE}" takes no version and no settings'
     if name in (*stores.names(), *registry.names()):

@@ -6,8 +6,25 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import CandidateTraits, Profile, ServerSpec
+from onethrone.harness.systems.interface import Profile, ServerSpec
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
+
+
+@dataclass(frozen=True, kw_only=True)
+class CandidateTraits:
+    """Properties that all candidates for a lease share.
+
+    Attributes:
+        first_work_s: The maximum time in seconds from the start of the candidates until one works as leader.
+        prints_act_lines: Whether they print `ACT` lines. If not, a pattern or a probe detects who works as leader.
+        libraries: The candidates' programs and packages, each with its version, or "" if that is unknown.
+        store_detect_s: The lock service's `Timing.detect_s`, if it is a replicated database, and otherwise 0.
+    """
+
+    first_work_s: float = 0.0
+    prints_act_lines: bool = True
+    libraries: Mapping[str, str] = field(default_factory=dict)
+    store_detect_s: float = 0.0
 
 
 @dataclass(frozen=True)

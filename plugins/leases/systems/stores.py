@@ -298,7 +298,7 @@ def _settings(name: str, spec: notation.SystemSpec, defaults: Mapping[str, Any])
     """
     kind: type[SystemSettings] = registry.load(name).Settings
     chosen = notation.settings_table(spec.settings, toml.string_keys(kind))
-    if registry.is_compose(name):  # The others are variables of the Compose file, which its first boot checks.
+    if "compose" in registry.plugins_of(name):  # the other keys are its variables, which its first boot checks
         chosen = {key: value for key, value in chosen.items() if key in kind.__struct_fields__}
     if "program" in chosen:  # a release would take precedence over the user's build
         defaults = {key: value for key, value in defaults.items() if key != "version"}

@@ -31,7 +31,6 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
     BOOT_DEADLINE_S,
-    CandidateTraits,
     Ensemble,
     GuaranteeSpec,
     Profile,
@@ -50,7 +49,7 @@ from onethrone.plugins.leases.nemesis.generation import default_lease_limit_s
 from onethrone.plugins.leases.systems import candidate, stores
 from onethrone.plugins.leases.systems.candidate import CandidateSpec
 from onethrone.plugins.leases.systems.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
-from onethrone.plugins.leases.systems.parts import LeaseProfile
+from onethrone.plugins.leases.systems.parts import CandidateTraits, LeaseProfile
 from onethrone.plugins.system_files import images, patterns, programs
 from onethrone.plugins.system_files.guarantees import NOT_ENABLED
 from onethrone.plugins.system_files.placeholders import fill, uses_names
@@ -168,7 +167,6 @@ class LeaseSystem:
             ports=tuple(dict.fromkeys([*self.store.ports, *map(ServerPort, file.ports)])),
             client_port=self.store.table.port or 0,
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
-            lease=terms,
             why_no_upgrade="a lease-based election cannot be mixed with another release",
             election=THROUGH_LEASE,
             plugins=("leases",),
@@ -177,8 +175,6 @@ class LeaseSystem:
             why_fixed_members="lease tests do not support membership changes",
             host_roles=dict.fromkeys(candidates, "candidate"),
             usual_hosts=self._store_count + CANDIDATES,
-            candidates=candidates,
-            candidate_traits=self._traits(terms, store),
             roles=store.roles,
             replication=store.replication,
             services=store.services,
@@ -221,7 +217,6 @@ class LeaseSystem:
                 program.origin_in("pypi").partition("[")[0].lower() or program.name: program.version
                 for program in programs.needed(file.programs.values(), file.start, file.user)
             },
-            usual_hosts=self._store_count + CANDIDATES,
             store_detect_s=self._store_detect_s(store),
         )
 

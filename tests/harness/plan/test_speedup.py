@@ -20,6 +20,7 @@ from onethrone.harness.systems import registry
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.attach.plan import AttachPlan
+from onethrone.plugins.leases.systems.parts import lease_time_s
 from tests.harness.plan.planning import planned, run_op
 from tests.support.paths import ROOT
 
@@ -88,7 +89,7 @@ def test_a_file_names_its_timeouts_and_whole_numbers_stay_whole(tmp_path: Path) 
     plan = planned(system=thing(tmp_path, "election_ms = 100, retry_s = 0.25"), speedup=3)
     assert system_of(plan).server("n1").shell_commands["start"] == "exec thing --timeout 333 --retry 0.666667"
     assert speedup.fastest(plan) == 8
-    assert system_of(planned(system=str(LEASES / "kubernetes.toml"), speedup=1.5)).profile().lease_time_s == 3
+    assert lease_time_s(system_of(planned(system=str(LEASES / "kubernetes.toml"), speedup=1.5)).profile()) == 3
 
 
 @pytest.mark.parametrize("entry", ["mode = 1", "other = 1", "election_ms = 0", "election_ms = 0.5", 'retry_s = "1s"'])
@@ -108,7 +109,7 @@ def test_a_lease_is_shortened_only_for_a_candidate_that_reads_it(tmp_path: Path)
             plan_of(options, resources, dry_run=True)
         script.write_text("LEASE_S = os.environ['ONETHRONE_LEASE_S']")
         plan, _ = plan_of(options, resources, dry_run=True)
-        assert (system_of(plan).profile().lease_time_s, speedup.fastest(plan)) == (2, 5)
+        assert (lease_time_s(system_of(plan).profile()), speedup.fastest(plan)) == (2, 5)
 
 
 @pytest.mark.parametrize(

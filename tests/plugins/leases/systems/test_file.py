@@ -16,6 +16,7 @@ from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Versioned
 from onethrone.plugins.attach.plan import AttachPlan
+from onethrone.plugins.leases.systems.parts import terms_of
 from tests.support.toml_systems import load_system, refused
 
 STORE = """start = "exec stored {flag}"
@@ -144,7 +145,7 @@ def test_the_file_of_a_store_travels_with_a_run_and_is_sealed_with_it(tmp_path: 
     system = system_of(plan_file.load(run / "plan.toml", of_run=True))
     configuration = json.loads(system.server("n1").read_files()["commands.json"])
     assert (configuration["start"], configuration["files"]) == ("exec stored b", {"stored.conf": "original"})
-    assert registry.create(str(run / "app.toml"), None, Ensemble({})).profile().lease
+    assert terms_of(registry.create(str(run / "app.toml"), None, Ensemble({})).profile())
 
     (run / "app.files/@store/db.files/stored.conf").write_text("changed")
     with pytest.raises(trust.Untrusted, match=r"(?s)lock service: start = exec stored.*changed"):
