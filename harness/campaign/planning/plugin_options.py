@@ -1,7 +1,8 @@
 """Turns the plug-ins' options of `onethrone campaign` into keys of the campaign's plan.
 
 The options are applied to a sample run, exactly as `onethrone run` would. The keys that they set are then written into
-the plan's document, so that they are validated and saved like those in a file.
+the plan's document, so that they are validated and saved like those in a file. Each run starts from that saved plan, so
+an option without a `PluginOption.key` does not reach the runs.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ from tests.toys.claimant import ClaimantSettings
 
 def write(tmp_path: Path, text: str) -> Path:
     if "unskewed.toml" in text:
-        shutil.copytree(str(files("onethrone.harness.systems") / "catalog" / "mongodb"), tmp_path, dirs_exist_ok=True)
+        shutil.copytree(str(files("onethrone.plugins.catalog") / "mongodb"), tmp_path, dirs_exist_ok=True)
         (tmp_path / "unskewed.toml").write_text("skew_clock = false\n" + (tmp_path / "system.toml").read_text())
     path = tmp_path / "nightly.toml"
     path.write_text(text, encoding="utf-8")
