@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -113,3 +115,17 @@ def test_a_history_does_not_name_the_guarantees_of_unused_plugins() -> None:
     value = {"unjudged": ["votes", "short-queue"]}
     assert run_op.with_plugins(value, []) == {"unjudged": ["votes"]}
     assert run_op.with_plugins(value, ["queue"]) == value | {"plugins": ["queue"]}
+
+
+def test_checking_a_plain_history_and_printing_its_conclusion_load_no_plugin() -> None:
+    program = """
+import pathlib, sys
+from onethrone.checker.verdict import check
+from onethrone.harness.report.conclusion import conclusion
+for path in map(pathlib.Path, sys.argv[1:]):
+    conclusion(path, check(path))
+print(*(name for name in sys.modules if name.startswith("onethrone.plugins.")))
+"""
+    histories = [PLAIN, HISTORIES / "bad-acknowledged-value-lost.jsonl", HISTORIES / "inconclusive-cut-off.jsonl"]
+    loaded = subprocess.check_output([sys.executable, "-c", program, *histories], text=True, timeout=60).split()
+    assert [name for name in loaded if name.split(".")[3:] not in ([], ["plugin"])] == []
