@@ -193,8 +193,8 @@ def _campaign_planning() -> CampaignPlanning:
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
-    needs=("system_files",),
-    extends=("dask", "images", "kubernetes"),
+    needs=("images", "system_files"),
+    extends=("dask", "kubernetes"),
     campaigns=(
         Campaigning(
             planning=_campaign_planning, tests=_regression_tests, series=_series_rules, counting=_campaign_counting
