@@ -88,15 +88,11 @@ def fault_types_of(plugins: Collection[str]) -> Mapping[str, FaultType]:
 
 def backends_of(plugins: Collection[str]) -> dict[str, Backend]:
     """Returns the backends of the fault types of the core and of these plug-ins, by name."""
-    return _backends(fault_types_of(plugins))
+    return backends_in(fault_types_of(plugins))
 
 
-def installed_backends() -> dict[str, Backend]:
-    """Returns the backends of all fault types by name. It loads those of every plug-in, so runs use `backends_of`."""
-    return _backends(FAULT_TYPES)
-
-
-def _backends(types: Mapping[str, FaultType]) -> dict[str, Backend]:
+def backends_in(types: Mapping[str, FaultType]) -> dict[str, Backend]:
+    """Returns the backends of these fault types, by name."""
     return {backend.name: backend for fault_type in types.values() for backend in fault_type.backends}
 
 
@@ -130,7 +126,7 @@ def _registration_problems(fault_type: FaultType, known: Mapping[str, FaultType]
     if fault_type.name in known:
         yield f"a fault type named {fault_type.name!r} is already registered"
     for backend in fault_type.backends:
-        if _backends(known).get(backend.name, backend) != backend:
+        if backends_in(known).get(backend.name, backend) != backend:
             yield f"a different backend is already named {backend.name!r}"
         if not (backend.test or fault_type.needs_controller or backend in vars(backends).values()):
             yield f"its backend {backend.name!r} has no `test`"
@@ -167,18 +163,6 @@ def _built_in() -> list[FaultType]:
     names = [info.name for info in pkgutil.iter_modules(fault_types.__path__)]
     modules = [importlib.import_module(f"{fault_types.__name__}.{name}") for name in names]
     return [fault_type for module in modules for fault_type in fault_types_in(module)]
-
-
-def check_actions() -> None:
-    """Raises DeclarationError if a fault type's request names an action that the injector does not have."""
-    from onethrone.nemesis.injector.actions import ACTIONS  # slow to import, and only runs on hosts need it
-
-    for fault_type in FAULT_TYPES.values():
-        is_for_injector = "by" not in fault_type.request and not fault_type.needs_controller
-        if is_for_injector and (do := fault_type.request["do"]) not in ACTIONS:
-            raise DeclarationError(
-                f"{fault_type.name}: no injector action handles {do!r}; available actions: {', '.join(ACTIONS)}"
-            )
 
 
 def fault_type_noun(name: str) -> str:
@@ -555,5 +539,5 @@ CORE_FAULT_TYPES: Mapping[str, FaultType] = _extended({}, _built_in())
 """The fault types in `nemesis.fault_types` by name, the simplest first."""
 FAULT_TYPES: Mapping[str, FaultType] = NameTable(CORE_FAULT_TYPES, fault_type_owners, fault_types_of)
 """Every fault type of the core and of the installed plug-ins. A run iterates over `fault_types_of` instead."""
-BACKENDS = _backends(CORE_FAULT_TYPES)
+BACKENDS = backends_in(CORE_FAULT_TYPES)
 """The backends of the core's fault types, by name."""

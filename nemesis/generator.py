@@ -124,7 +124,8 @@ class RoundRules:
         least_s = max(MIN_DURATION_S, math.ceil(WARM_UP_S + round_s + 2 * min(round_s, context.recovery_s)))
         if duration_s < least_s:
             raise TooShort(
-                f"{duration_s:g} s is too short to inject faults and let the cluster recover; use at least {least_s:g} s"
+                f"{duration_s:g} s is too short to inject faults and let the cluster recover; "
+                f"use at least {least_s:g} s"
             )
 
     def passes(self, context: Context, rng: random.Random, possible: Sequence[Scenario]) -> Iterator[list[Scenario]]:

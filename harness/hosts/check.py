@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
@@ -22,7 +22,8 @@ from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.util.process import signals
 from onethrone.nemesis.fault_types.backends import Backend
-from onethrone.nemesis.faults import BACKENDS, FAULT_TYPES
+from onethrone.nemesis.fault_types.interface import FaultType
+from onethrone.nemesis.faults import FAULT_TYPES, backends_in
 from onethrone.nemesis.injector import capabilities as probe
 
 PYTHON_MIN = (3, 9)
@@ -80,16 +81,17 @@ def check_hosts(
     *,
     directory: str = STATE_DIRECTORY,
     is_new_lab: bool = False,
+    fault_types: Mapping[str, FaultType] = FAULT_TYPES,
 ) -> list[HostReport]:
     """Checks the hosts, ten at a time, and returns their reports in the order of `names`.
 
     `directory` is where a run will keep its files on each host. Every step has its own timeout. Three lab hosts take
     about 2 s. For a lab that we have just created (`is_new_lab`), only Python and the capabilities are checked. We set
-    up its folders and its sshd ourselves, and it has our clock.
+    up its folders and its sshd ourselves, and it has our clock. The capabilities are those that `fault_types` need.
     """
 
     def check_one(name: str) -> HostReport:
-        return check_host(name, ssh_config, ssh, directory=directory, is_new_lab=is_new_lab)
+        return check_host(name, ssh_config, ssh, directory=directory, is_new_lab=is_new_lab, fault_types=fault_types)
 
     return signals.thread_map(check_one, names, CONNECTING_AT_ONCE)
 
@@ -101,6 +103,7 @@ def check_host(
     *,
     directory: str = STATE_DIRECTORY,
     is_new_lab: bool = False,
+    fault_types: Mapping[str, FaultType] = FAULT_TYPES,
 ) -> HostReport:
     """Checks one host and returns its report. Problems with the host or its SSH config are reported, not raised."""
     report = HostReport(name)
@@ -108,7 +111,7 @@ def check_host(
         try:
             remote.connect()
             report.findings.append(HostFinding("fine", "SSH connects, and the host key matches"))
-            _inspect(remote, report, directory, is_new_lab=is_new_lab)
+            _inspect(remote, report, directory, is_new_lab=is_new_lab, fault_types=fault_types)
         except HostError as error:
             what = f"{error.message}: {'; '.join(error.output.splitlines())}" if error.output else error.message
             report.findings.append(HostFinding("unusable", what, error.texts["remedy"]))
@@ -122,7 +125,9 @@ def check_host(
     return report
 
 
-def _inspect(remote: Remote, report: HostReport, directory: str, *, is_new_lab: bool) -> None:
+def _inspect(
+    remote: Remote, report: HostReport, directory: str, *, is_new_lab: bool, fault_types: Mapping[str, FaultType]
+) -> None:
     """Runs all checks on a connected host, and adds the findings to `report`. Stops early if Python is unsuitable.
 
     The checks cover root access, Python, capabilities, file access, the clock offset and the SSH session limit.
@@ -151,11 +156,11 @@ def _inspect(remote: Remote, report: HostReport, directory: str, *, is_new_lab: 
         return
     add("fine", "Python " + ".".join(map(str, numbers)))
 
-    tests = [f"{name}={backend.test}" for name, backend in BACKENDS.items() if backend.test]
+    tests = [f"{name}={backend.test}" for name, backend in backends_in(fault_types).items() if backend.test]
     # The timeout goes inside sudo, because the login user cannot kill a process that runs as root.
     probe_command = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory, *tests)
     answer = remote.run(probe_command, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
-    _read_probe(json.loads(answer.stdout), report, directory, add)
+    _read_probe(json.loads(answer.stdout), report, directory, add, fault_types)
     if is_new_lab:
         return
     if report.usable:
@@ -180,15 +185,22 @@ def _remedy(backend: Backend, reason: str) -> str:
     return backend.remedy
 
 
-def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: _AddFinding) -> None:
+def _read_probe(
+    facts: dict[str, Any],
+    report: HostReport,
+    directory: str,
+    add: _AddFinding,
+    known: Mapping[str, FaultType] = FAULT_TYPES,
+) -> None:
     """Stores the capability probe's output in `report`, and adds findings on capabilities, tools and disk space."""
     report.capabilities = facts.pop("capabilities")
     report.facts = facts
+    backends = backends_in(known)
     for capability, reason in report.capabilities.items():
-        backend = BACKENDS.get(capability)
+        backend = backends.get(capability)
         fault_types = [
             name
-            for name, fault_type in FAULT_TYPES.items()
+            for name, fault_type in known.items()
             if backend in fault_type.backends and fault_type.why_not(report.capabilities)
         ]
         if not reason:
@@ -196,7 +208,7 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: 
         elif backend and fault_types:
             # If the backend that this one builds on is unavailable too, give the advice for that root cause.
             while report.capabilities.get(backend.builds_on):
-                backend = BACKENDS[backend.builds_on]
+                backend = backends[backend.builds_on]
             add(
                 "lacking",
                 f"{capability} is not available ({reason}), which rules out {', '.join(fault_types)}",

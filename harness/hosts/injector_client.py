@@ -392,7 +392,7 @@ class Injector:
         """
         until = time.monotonic() + deadline_s
         process = self._remote.spawn(
-            f"exec {self._command} attach --dir {shlex.quote(self._directory)}", deadline_s=deadline_s
+            f"exec {self._command} relay --dir {shlex.quote(self._directory)}", deadline_s=deadline_s
         )
         # The ping makes the host's clock known before its events come.
         ping, hello = self.prepare({"do": "ping"}), self.prepare({"do": "hello", "events_from": self._next_event})

@@ -20,9 +20,9 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from onethrone.harness import describe_unexpected
+from onethrone.harness.hosts.injector_archive import injector_archive
 from onethrone.harness.hosts.injector_client import HEARTBEAT_S, Injector, InjectorAnswer, OnEvent, OnLines
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.util.formats.pyz import build
 from onethrone.harness.util.process import signals
 
 LOG = logging.getLogger(__name__)
@@ -52,8 +52,13 @@ class Injectors(Mapping[str, Injector]):
         on_lines: OnLines | None = None,
         on_event: OnEvent | None = None,
         services: Collection[str] = (),
+        plugins: Collection[str] = (),
     ) -> None:
-        """Creates a client for each host (see `Injector`). `services` are the hosts that run no server under test."""
+        """Creates a client for each host (see `Injector`). `services` are the hosts that run no server under test.
+
+        The injectors get the host code of `plugins`.
+        """
+        self._plugins = plugins
         self._heartbeat_s = min(HEARTBEAT_S, heal_after_s / 6)
         self._services = services
         self._beats_per_service_beat = max(1, int(min(SERVICE_HEARTBEAT_S, heal_after_s / 6) / self._heartbeat_s))
@@ -94,13 +99,13 @@ class Injectors(Mapping[str, Injector]):
 
     def start(self, deadline_s: float = 60.0) -> None:
         """Start the injectors on all hosts. Raises the first HostError."""
-        archive = build("onethrone.nemesis.injector", compiled=True)
+        archive = injector_archive(self._plugins)
         self._heartbeat.start()  # now: the first host that is ready may be far ahead of the last one
         signals.thread_map(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
     def restart(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
         """Start the injector of a host that has rebooted; see `Injector.restart`. Raises HostError."""
-        self._injectors[host].restart(build("onethrone.nemesis.injector", compiled=True), streams)
+        self._injectors[host].restart(injector_archive(self._plugins), streams)
 
     def shutdown(self, deadline_s: float = 30.0) -> dict[str, InjectorAnswer]:
         """Undoes all faults, stops the servers and daemons on all hosts, and returns each host's answer.

@@ -7,11 +7,11 @@ import secrets
 from collections.abc import Mapping
 
 from onethrone.harness import HostError
+from onethrone.harness.hosts.injector_archive import injector_archive, restoring_plugins
 from onethrone.harness.hosts.injector_client import ARCHIVE
 from onethrone.harness.hosts.privileges import SharedFolder, privilege_of
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.harness.util.formats import pyz
 
 DEADLINE_S = 120.0
 
@@ -28,7 +28,7 @@ def clean(remote: Remote, directory: str, *, force: bool = False) -> Mapping[str
     folder = SharedFolder(remote, privilege, f"{directory}/{name}", deadline_s=DEADLINE_S)
     try:
         folder.make()
-        remote.put(pyz.build("onethrone.nemesis.injector", compiled=True), f"{folder.path}/{ARCHIVE}")
+        remote.put(injector_archive(restoring_plugins()), f"{folder.path}/{ARCHIVE}")
         # Without this subfolder, ours does not look like a run's folder, so the cleanup does not remove it.
         folder.run('rmdir "$1/injector"')
         options = f"--slowness {remote.slowness:g}{' --force' if force else ''}"

@@ -64,13 +64,16 @@ This is long enough that creating the lab and checking the run add little, and t
 no elections would be tested."""
 
 
-def plugins_of(plan: Plan) -> tuple[str, ...]:
-    """Returns the plug-ins that a run of this plan uses. Raises PluginError if one of them is missing."""
+def plugins_of(plan: Plan, system: System | None = None) -> tuple[str, ...]:
+    """Returns the plug-ins that a run of this plan uses. Raises PluginError if one of them is missing.
+
+    Pass the plan's `system` if it is at hand, because creating one can be slow.
+    """
     names = [*named_plugins(plan)]
     if plan.nemesis.schedule:
         names += plugins_naming(written_schedule.fault_types_in(Path(plan.nemesis.schedule)))
     with contextlib.suppress(UsageError):  # reported as a problem of the system or its hosts
-        names += system_of(plan).profile().plugins
+        names += (system or system_of(plan)).profile().plugins
     return tuple(plugin.name for plugin in require(names))
 
 
@@ -182,11 +185,6 @@ def service_hosts(plan: Plan, system: System) -> dict[str, str]:
     return {service.startup.name: host_of(service.startup.name) for service in services}
 
 
-def plugins_with(plan: Plan, system: System) -> tuple[str, ...]:
-    """Like `plugins_of`, for a caller that already has the plan's system."""
-    return tuple(plugin.name for plugin in require([*named_plugins(plan), *system.profile().plugins]))
-
-
 class RoleSource(ScenarioSet):
     """The part of `harness.runs.scheduling.rules.ScheduleExtension` that gives hosts the roles that targets select."""
 
@@ -202,7 +200,7 @@ def roles_of(plan: Plan, system: System) -> ClusterView:
     hosts = {server: server for server in servers} | services
     coordinators = tuple(host for name, host in hosts.items() if name in names)
     view = ClusterView(servers, services=tuple(services.values()), coordinators=coordinators)
-    for source in scenario_sets(plugins_with(plan, system)):
+    for source in scenario_sets(plugins_of(plan, system)):
         if isinstance(source, RoleSource):
             view = source.roles(plan, system, view)
     return view

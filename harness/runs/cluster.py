@@ -30,7 +30,7 @@ from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECT_DEADLINE_S, CONNECTING_AT_ONCE, UNREACHABLE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, spec_with_spares
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schema import Plan, all_hosts, service_hosts, system_of
+from onethrone.harness.plan.schema import Plan, all_hosts, plugins_of, service_hosts, system_of
 from onethrone.harness.runs.programs import HostPrograms
 from onethrone.harness.systems.interface import ServerPort
 from onethrone.harness.systems.sandbox import Sandbox, classes_of
@@ -38,6 +38,7 @@ from onethrone.harness.systems.services import describe_service, sandboxes_by_ho
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.fault_types.backends import RESOLVER, Backend
+from onethrone.nemesis.faults import fault_types_of
 from onethrone.nemesis.formatting import join_names
 
 LOGIN_S = 3.0
@@ -118,7 +119,12 @@ def open_machines(plan: Plan, progress: Progress, keep: bool) -> Iterator[Connec
         checked = hosts.names[:1] if hosts.alike else hosts.names  # a check starts dozens of processes
         is_new_lab = hosts.alike and registry.is_lab(spec)
         reports = check_hosts(
-            checked, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory, is_new_lab=is_new_lab
+            checked,
+            hosts.ssh_config,
+            plan.hosts.ssh,
+            directory=plan.hosts.directory,
+            is_new_lab=is_new_lab,
+            fault_types=fault_types_of(plugins_of(plan)),
         )
         _refuse_unusable(reports)
         remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))

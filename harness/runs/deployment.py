@@ -31,7 +31,7 @@ from onethrone.harness.hosts.injector_client import ARCHIVE, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, plugins_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults.fault_router import FaultRouter
@@ -49,9 +49,8 @@ from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.util import masking
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Request
-from onethrone.nemesis.injector.actions import STEP_DOWN_S
+from onethrone.nemesis.injector.deadlines import DEFAULT_STOP_S, STEP_DOWN_S
 from onethrone.nemesis.injector.file_streams import READ_PERIOD_S
-from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S
 
 LOG = logging.getLogger(__name__)
 
@@ -131,6 +130,7 @@ class Deployment:
         """After exit: a message, naming the host, for everything that could not be undone."""
         self.unhealed: set[str] = set()
         """After exit: the hosts whose state is unknown, because they did not answer the cleanup."""
+        sandboxes = [spec.sandbox for spec in installation.specs.values() if spec.sandbox]
         self._injectors = Injectors(
             cluster.remotes,
             f"{directory}/injector",
@@ -139,6 +139,7 @@ class Deployment:
             on_lines=self._on_lines,
             on_event=self._on_event,
             services=cluster.services,
+            plugins={*plugins_of(plan, system), *(sandbox.plugin for sandbox in sandboxes)},
         )
         self.intake = Intake(installation.servers, run, directory, self._injectors, monitor)
         has_store = run.replication is not None and run.replication.holds_lock

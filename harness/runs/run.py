@@ -37,6 +37,7 @@ import msgspec
 from onethrone.checker.model.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, HostError, Message, Option, Spelling, UsageError
+from onethrone.harness.hosts.injector_archive import check_actions
 from onethrone.harness.plan import generated_schedule, run_length
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import (
@@ -79,7 +80,7 @@ from onethrone.harness.systems.logs.log_parsing import IncompleteLog, Unreadable
 from onethrone.harness.util.process import exit_codes, signals
 from onethrone.harness.util.terminal.progress import LogFile, Progress
 from onethrone.harness.workloads.workers import UnusableClients
-from onethrone.nemesis.faults import backends_of, check_actions
+from onethrone.nemesis.faults import backends_of
 from onethrone.nemesis.schedule import Schedule
 
 LOG = logging.getLogger("onethrone.run")
@@ -278,7 +279,7 @@ def _load_and_check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
     Raises:
         UsageError: The schedule could not run on any hosts, so there is no point in creating them.
     """
-    check_actions()
+    check_actions(plugins_of(plan))
     schedule, left_out = run_schedule.load_schedule(plan)
     if left_out:
         progress.announce(

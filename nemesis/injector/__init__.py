@@ -1,10 +1,10 @@
 """The injector: the program that applies faults on a host. It needs only the standard library of Python 3.9.
 
 Each host runs one daemon. The daemon is started through SSH, but has its own session and folder, so it survives the
-loss of the SSH channel. The controller talks to it through a relay (`attach`), which connects an SSH channel to the
+loss of the SSH channel. The controller talks to it through a relay, which connects an SSH channel to the
 daemon's Unix socket. A watchdog, forked from the daemon at startup, undoes all faults if the daemon is killed.
 
-    controller ==SSH==> attach (relay) --Unix socket--> serve  (daemon)  --pipe--> watchdog
+    controller ==SSH==> relay -----------Unix socket--> serve  (daemon)  --pipe--> watchdog
                                                            |-- nft -i
                                                            `-- guardian -- the server under test
 
@@ -38,3 +38,5 @@ PROTOCOL = 1
 """The version of the protocol between the controller and the injector."""
 TABLE = "onethrone"
 """The name of our nftables tables."""
+HOST_CODE_LIST = "onethrone_host_code"
+"""The module in the injector's archive whose `MODULES` names the plug-ins' code (`nemesis.injector.host_code`)."""

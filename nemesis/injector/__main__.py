@@ -1,6 +1,6 @@
 """The injector's commands.
 
-`serve` starts the daemon, `attach` relays to it, and `capabilities` prints what this host can do. `heal` undoes what a
+`serve` starts the daemon, `relay` connects to it, and `capabilities` prints what this host can do. `heal` undoes what a
 daemon left that was killed together with its watchdog. `clean` does so for all runs below a folder.
 
     python3 onethrone-injector.pyz serve --dir /run/onethrone --heal-after 30
@@ -30,7 +30,7 @@ FAILED = 255
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command that `arguments` name (by default `sys.argv`), and returns the exit code."""
     parser = argparse.ArgumentParser(prog="onethrone-injector", description=__doc__)
-    parser.add_argument("command", choices=("serve", "attach", "capabilities", "heal", "clean"))
+    parser.add_argument("command", choices=("serve", "relay", "capabilities", "heal", "clean"))
     parser.add_argument("--dir", required=True, help="the injector's working directory on this host")
     parser.add_argument(
         "--heal-after", type=float, default=30.0, help="undo all faults after this many seconds without a request"
@@ -48,8 +48,8 @@ def main(arguments: list[str] | None = None) -> int:
         os.makedirs(folder, mode=0o700, exist_ok=True)
     except OSError as error:
         return _fail("--dir: %s: %s" % (folder, error.strerror), USAGE_ERROR)
-    if options.command == "attach":
-        return attach(os.path.join(folder, "socket"))
+    if options.command == "relay":
+        return run_relay(os.path.join(folder, "socket"))
     # Imported late so that a relay starts fast: no heartbeat arrives meanwhile, and a slow host needs seconds for this.
     from onethrone.nemesis.injector import capabilities, leftovers, watchdog
 
@@ -67,7 +67,7 @@ def main(arguments: list[str] | None = None) -> int:
     return serve(folder, options.heal_after)
 
 
-def attach(path: str) -> int:
+def run_relay(path: str) -> int:
     """Relays between stdin/stdout and the daemon's socket at `path` until one closes. Returns the exit code."""
     try:
         error_text = relay.relay(path)

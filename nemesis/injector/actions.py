@@ -1,8 +1,8 @@
 """Actions: what faults do to this host. There is one class for each request (`do`) that starts a fault.
 
 A fault type builds requests (`FaultType.requests`), and an action applies them. While a fault is active, it *holds*
-something on this host: firewall rules, a server that is down or paused, a skewed clock. An action registers itself
-under its `do`, and several fault types may share an action. Every request has the fields `do` and `fault`; the
+something on this host: firewall rules, a server that is down or paused, a skewed clock. An action is found
+by its `do`, and several fault types may share an action. Every request has the fields `do` and `fault`; the
 docstring of each action lists the others. The rules:
 
 1.  `apply` returns the evidence once it has read back that the fault is in effect. Before it changes anything, it
@@ -35,12 +35,12 @@ from typing import Any, Callable, ClassVar
 from onethrone.nemesis.injector import capabilities, linux
 from onethrone.nemesis.injector.clock import clocks, wall_clock
 from onethrone.nemesis.injector.data_faults import DataFaults
-from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.deadlines import DEADLINES, STEP_DOWN_S
 from onethrone.nemesis.injector.disk.syncs import SyncSupervisorClient, untrapped_ways
 from onethrone.nemesis.injector.disk.volume import DataVolume
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.network import lost_replies, net, packet_queues, tcp_retries
+from onethrone.nemesis.injector.network import net, packet_queues, tcp_retries
 from onethrone.nemesis.injector.network.addresses import check_book, check_home, mac_of
 from onethrone.nemesis.injector.network.delay_line import BACKEND, LOOPBACK, DelayLine, Impairment, free_number
 from onethrone.nemesis.injector.server import releases
@@ -52,8 +52,6 @@ POWER_OFF_S = 3.0
 """Maximum seconds from the start of a power cut to its kill. If no kill follows, delayed syncs then go on."""
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
-STEP_DOWN_S = 5.0
-"""Maximum seconds for a server to answer a request to step down, unless its definition has `step_down_s`."""
 ANSWER_BYTES = 400
 """Maximum bytes of the step-down command's output in the evidence."""
 DRIFT_STEP_S = 0.05
@@ -83,7 +81,7 @@ This covers a hung lookup and the JVM's DNS cache.
 Handler = Callable[[dict[str, Any]], Operation]
 
 ACTIONS: dict[str, type[Action]] = {}
-"""All action classes by the request's `do`, in the order of their definitions."""
+"""The actions of this module by the request's `do`, in the order of their definitions."""
 
 
 class Action:
@@ -95,13 +93,19 @@ class Action:
     """Actions are undone by stage, and within a stage in the order of their definitions: the network comes first."""
 
     def __init_subclass__(cls) -> None:
-        """Registers the subclass in `ACTIONS`. Raises TypeError if it is incomplete or its `do` is taken."""
+        """Registers this module's subclasses in `ACTIONS`. Raises TypeError if a subclass is incomplete."""
         missing = [] if "do" in vars(cls) else ["do"]
         missing += [name for name in ("apply", "undo") if getattr(cls, name) is getattr(Action, name)]
         if missing:
             raise TypeError("the action %s does not define %s" % (cls.__name__, ", ".join(missing)))
-        if ACTIONS.setdefault(cls.do, cls) is not cls:
-            raise TypeError("%s and %s both handle %r" % (ACTIONS[cls.do].__name__, cls.__name__, cls.do))
+        if cls.__module__ == __name__:  # a plug-in lists its actions in its `HostCode`
+            cls.add_to(ACTIONS)
+
+    @classmethod
+    def add_to(cls, actions: dict[str, type[Action]]) -> None:
+        """Adds this class to a table of actions. Raises TypeError if its `do` is taken."""
+        if actions.setdefault(cls.do, cls) is not cls:
+            raise TypeError("%s and %s both handle %r" % (actions[cls.do].__name__, cls.__name__, cls.do))
 
     def __init__(self, host: Host) -> None:
         self.host = host
@@ -148,7 +152,7 @@ class NetAction(Action):
               incoming packets:  {"drop": true}, {"refuse": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
               outgoing packets:  {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}}, {"hold": {}},
                                  {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}},
-                                 {"lose_replies": true}, {"drop_outgoing": true} (only TCP)
+                                 {"drop_outgoing": true} (only TCP), or a plug-in's `net.LinkVerb`
               a link with a "port" is affected only on that port
     flap      {"cut_ms", "whole_ms"}: the links alternate between broken and working for these times
     routed    [address]: the request is refused if there is no route to one of these addresses
@@ -166,8 +170,8 @@ class NetAction(Action):
         self._toggles: dict[str, list[int]] = {}
         """For each flapping fault, the times at which it started and at which it switched on or off."""
         self._lines: dict[str, DelayLine] = {}
-        self._resets: dict[str, int] = {}
-        """For each fault that loses replies, how many connections it has reset."""
+        self._polled_hits: dict[str, int] = {}
+        """For each fault with a plug-in's verb, how many packets it has really affected."""
         self._impaired_since = 0.0
         """When this host last had no network fault, by `time.monotonic`."""
 
@@ -176,14 +180,16 @@ class NetAction(Action):
         fault_id = request["fault"]
         port = net.check_port(request["port"]) if "port" in request else 0
         clients = net.check_clients(request["clients"]) if "clients" in request else None
-        links = {} if clients and not request.get("links") else net.check_links(request.get("links"))
+        verbs = self.host.link_verbs
+        links = {} if clients and not request.get("links") else net.check_links(request.get("links"), verbs)
         flap = request.get("flap")
         if flap is not None:
             _check_flap(flap)
         yield from ()
         rules = self.host.rules
         packet_queues.check_routes([rules.address_of(home) for home in links if home in request.get("routed", ())])
-        fault = net.NetFault(links, port=port, clients=clients)
+        verb = next((verbs[name] for name in verbs if any(link.get(name) for link in links.values())), None)
+        fault = net.NetFault(links, port=port, clients=clients, verb=verb)
         if not self.host.rules.faults:
             self._impaired_since = time.monotonic()
         if request.get("backend") == BACKEND:
@@ -203,18 +209,18 @@ class NetAction(Action):
         if flap is not None:
             self._toggles[fault_id] = [time.monotonic_ns()]
             self.host.later(flap["cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
-        if fault.loses_replies:
-            self._resets[fault_id] = 0
-            self._poll_lost_replies(fault_id)
+        if verb:
+            self._polled_hits[fault_id] = 0
+            self._poll(fault_id, verb)
         return verified
 
-    def _poll_lost_replies(self, fault_id: str) -> None:
-        """Resets the connections that have lost a reply, and repeats that until the fault ends."""
-        if fault_id not in self._resets or fault_id not in self.host.rules.faults:
+    def _poll(self, fault_id: str, verb: net.LinkVerb) -> None:
+        """Polls a plug-in's verb until the fault ends."""
+        if fault_id not in self._polled_hits or fault_id not in self.host.rules.faults:
             return
         with contextlib.suppress(Refused):  # the next poll tries again
-            self._resets[fault_id] += self.host.rules.reset_after_lost_replies(fault_id)
-        self.host.later(lost_replies.POLL_S, lambda: self._poll_lost_replies(fault_id))
+            self._polled_hits[fault_id] += verb.poll(self.host.rules, fault_id)
+        self.host.later(verb.poll_s, lambda: self._poll(fault_id, verb))
 
     def _start_line(self, request: dict[str, Any], fault: net.NetFault) -> DelayLine:
         """Starts and returns a delay line on the devices that lead to the fault's peers or clients."""
@@ -298,10 +304,9 @@ class NetAction(Action):
             may_back_off = time.monotonic() - self._impaired_since > tcp_retries.REPORTED_MIN_MS / 2000
             if may_back_off and (silent := tcp_retries.long_backoffs(addresses)):
                 verified["silent_ms"] = silent
-        if fault_id in self._resets:
-            # A dropped reply is only lost if its connection was reset. Otherwise TCP sends it again.
+        if fault_id in self._polled_hits:
             verified.pop("bytes", None)
-            verified["packets"] = self._resets.pop(fault_id)
+            verified["packets"] = self._polled_hits.pop(fault_id)
         if fault_id in self._lines:
             verified.pop("bytes", None)  # no rule counts a line's packets
             verified.update(self._stop_line(fault_id))
@@ -320,7 +325,7 @@ class NetAction(Action):
     def heal(self) -> Operation:
         """Removes the firewall rules, queues and delay lines of all faults. Raises Refused if some remain."""
         yield from ()
-        self._toggles, self._resets = {}, {}
+        self._toggles, self._polled_hits = {}, {}
         problems = []
         for heal in (self.host.rules.heal, self.host.queues.heal):
             try:
@@ -541,7 +546,7 @@ class PauseAction(Action):
         server.paused.add(fault_id)
         self.host.update_watchdog()
         verified = yield from server.pause()
-        if server.attached:  # the watchdog must know each paused process, in case its parent exits
+        if server.is_external:  # the watchdog must know each paused process, in case its parent exits
             self.host.update_watchdog()
         return verified
 
@@ -610,12 +615,12 @@ class KillAction(Action):
         verified: dict[str, Any] = {}
         if request.get("isolate"):
             verified.update(set_net(self.host, fault_id, net.NetFault({}, isolate=True)))
-        if "process" in request and server.attached:
+        if "process" in request and server.is_external:
             raise Refused("a single program of an attached server can be paused, but not killed")
         server.down.add(fault_id)
         if "process" in request:
             return (yield from server.kill_program(_hold_program(self.host, request, signal.SIGKILL)))
-        if server.attached:
+        if server.is_external:
             self.host.update_watchdog()
         verified.update((yield from server.kill(how)))
         self.host.update_watchdog()
@@ -647,13 +652,13 @@ class KillAction(Action):
         return {fault for server in self.host.servers.values() for fault in server.down}
 
     def heal(self) -> Operation:
-        """Restarts the attached servers that faults keep down. Raises Refused if one does not start.
+        """Restarts the external servers that faults keep down. Raises Refused if one does not start.
 
         A server that we run ourselves stays down, because nobody would monitor it. Its fault therefore stays active.
         """
         problems = []
         for server in self.host.servers.values():
-            if server.down and server.attached:
+            if server.down and server.is_external:
                 holders = set(server.down)
                 server.down.clear()
                 try:
@@ -680,7 +685,7 @@ class MoveAction(Action):
     def apply(self, request: dict[str, Any]) -> Operation:
         """Kills the server and then isolates the host. In this order, the peers see their connections close."""
         fault_id, server = request["fault"], self.host.server(request)
-        if server.attached:
+        if server.is_external:
             raise Refused("Onethrone never changes the address of an attached server's host")
         check_home(request.get("home"))
         server.down.add(fault_id)
@@ -802,7 +807,7 @@ class UpgradeAction(Action):
     def apply(self, request: dict[str, Any]) -> Operation:
         """Stops the server gracefully, installs the requested release, and returns the replaced paths."""
         server, definition = self.host.server(request), check_definition(request.get("server"))
-        if server.attached:
+        if server.is_external:
             raise Refused("Onethrone never upgrades or downgrades an attached server")
         releases.check(request)
         server.down.add(request["fault"])

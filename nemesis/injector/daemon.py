@@ -534,15 +534,15 @@ class Daemon:
         for line in lines:
             self.last_request_at = time.monotonic()
             self.silent_periods = 0
-            if line.startswith(b'{"attach"'):
-                self._on_attach(line)
+            if line.startswith(b'{"relay"'):
+                self._on_relay(line)
             elif line.strip():
                 self._on_request(line, received)
 
-    def _on_attach(self, line: bytes) -> None:
+    def _on_relay(self, line: bytes) -> None:
         """Handles the relay's first line, which names its SSH connection: exempts that from network faults."""
         try:
-            path = net.control_path(str(json.loads(line)["attach"]))
+            path = net.control_path(str(json.loads(line)["relay"]))
         except (ValueError, KeyError):
             return
         if path is not None and path not in self.host.rules.control:

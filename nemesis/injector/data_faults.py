@@ -68,7 +68,7 @@ class DataFaults:
     def _directory(self) -> DataDirectory:
         """Returns the server's data directory. Raises Refused if faults must not modify it."""
         server = self._server
-        if server.attached:
+        if server.is_external:
             raise Refused("Onethrone never modifies the data of an attached server")
         directory = DataDirectory(os.path.dirname(self.host.folder), server.definition.get("data"))
         if (os.path.realpath(self.host.folder) + "/").startswith(directory.path + "/"):

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+DEFAULT_STOP_S = 10.0
+"""Seconds between SIGTERM and SIGKILL."""
+STEP_DOWN_S = 5.0
+"""Maximum seconds for a server to answer a request to step down, unless its definition has `step_down_s`."""
+
 
 class DeadlineScale:
     """Extends timeouts on a slow host. It never changes `heal_after_s` or how long a fault lasts."""

@@ -6,7 +6,7 @@ import contextlib
 import os
 import shutil
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, Callable
 
 from onethrone.nemesis.injector.clock.wall_clock import ShiftedClock
@@ -15,7 +15,6 @@ from onethrone.nemesis.injector.disk.volume import DataVolume, unmount
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.network import addresses, net, packet_queues
 from onethrone.nemesis.injector.network.dns_control import DnsControl
-from onethrone.nemesis.injector.server.attached import AttachedServer
 from onethrone.nemesis.injector.server.processes import Operation, ServerProcess
 from onethrone.nemesis.injector.triggers import Later, Triggers
 
@@ -38,6 +37,7 @@ class Host:
         self.later = later
         self._send_state = send_state
         self.rules = net.NftFirewall(folder)
+        self.link_verbs: Mapping[str, net.LinkVerb] = {}
         self.queues = packet_queues.Queues()
         self.address = addresses.OwnAddress()
         self.volume: DataVolume | None = None
@@ -118,15 +118,18 @@ class Host:
 
         Pass `table` before adding firewall rules, and `devices` before adding queues to them.
         """
-        running = [server for server in self.servers.values() if server.proc is not None and not server.attached]
-        attached = [server for server in self.servers.values() if isinstance(server, AttachedServer)]
+        running = [server for server in self.servers.values() if server.proc is not None and not server.is_external]
+        external: dict[str, list[dict[str, Any]]] = {}
+        for server in self.servers.values():
+            if server.is_external:
+                external.setdefault(server.watchdog_key, []).append(server.watchdog_state())
         self._send_state(
             {
                 "table": table or bool(self.rules.faults),
                 "queues": sorted({*devices, *self.queues.devices()}),
                 "servers": [list(server.proc) for server in running if server.proc is not None],
                 "guardians": [list(tree.guardian) for server in self.servers.values() for tree in server.trees],
-                "attached": [server.watchdog_state() for server in attached],
+                **external,
                 "clocks": [server.name for server in self.servers.values() if server.clock is not None],
                 "host_clock": self.clock.watchdog_state(),
                 "mounts": [self.volume.path] if self.volume is not None else [],

@@ -10,18 +10,13 @@ everything that the fault holds on this host, and verifies that. Whatever a seco
                 with {"booted": true}, what a power cut left of the "disk" files is reported first
     define      {"server", "empty"}                 sets the definition for the next `start`; active faults still apply
                 with {"empty": true}, the server's data is deleted
-    attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
-                                                    uses a server that we do not run
-                                                    (`nemesis.injector.server.attached`)
     stop        {"how": "stop" | "kill", "stop_s"}  stops the server permanently; not a fault
     retry                                           schedules a restart of a server that has exited by itself
     watch-health {"for_s"}                          runs the health check often, and reports every result
-    expect-deletion {"expected"}, retire            announce the end of a pod (`nemesis.injector.server.in_pod`)
-    follow      {"book"}                            makes network faults use the addresses of replacement pods
     undo        {"fault"}
     disarm      {"fault"}                           cancels the wait for its event (`nemesis.injector.triggers`)
     undo-all, status, capabilities
-    (each action documents its own requests; the daemon handles ping, hello, tail, drain and shutdown)
+    (each action and plug-in documents its own requests; the daemon handles ping, hello, tail, drain and shutdown)
 
 The rules:
 
@@ -36,16 +31,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Generator
+from functools import partial
 from typing import Any
 
-from onethrone.nemesis.injector import capabilities
-from onethrone.nemesis.injector.actions import ACTIONS, DataAction, Handler
+from onethrone.nemesis.injector import capabilities, host_code
+from onethrone.nemesis.injector.actions import DataAction, Handler
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.network import net
-from onethrone.nemesis.injector.network.addresses import check_book
-from onethrone.nemesis.injector.server.attached import AttachedServer, check_attached
-from onethrone.nemesis.injector.server.in_pod import PodServer
 from onethrone.nemesis.injector.server.processes import Operation, ServerProcess, check_definition
 
 POLL_S = 0.005
@@ -57,7 +50,9 @@ class HostOperations:
 
     def __init__(self, host: Host) -> None:
         self.host = host
-        in_order = sorted(ACTIONS.values(), key=lambda action: action.undo_stage)
+        self._code = host_code.in_archive()
+        host.link_verbs = self._code.link_verbs
+        in_order = sorted(self._code.all_actions().values(), key=lambda action: action.undo_stage)
         self._actions = {action.do: action(host) for action in in_order}
         self._unverified: set[str] = set()
         """Faults whose undo is under way, or could not be verified."""
@@ -67,13 +62,13 @@ class HostOperations:
     def operation(self, request: dict[str, Any]) -> Operation:
         """Returns the operation that handles a request. Raises Refused for an unknown `do` or a bad fault id."""
         handlers: dict[str, Handler] = {
-            "start": self._start, "define": self._define, "attach": self._attach, "stop": self._stop,
+            "start": self._start, "define": self._define, "stop": self._stop,
             **dict.fromkeys(self._actions, self._apply),
             **{do: handler for action in self._actions.values() for do, handler in action.other_requests().items()},
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
             "retry": self._retry, "status": self._status, "capabilities": lambda request: capabilities.probe(),
             "watch-health": self._watch_health,
-            "expect-deletion": self._expect_deletion, "retire": self._retire, "follow": self._follow,
+            **{do: partial(handler, self.host) for do, handler in self._code.requests.items()},
         }  # fmt: skip
         do = request.get("do")
         if do not in handlers:
@@ -94,7 +89,7 @@ class HostOperations:
             old = servers.get(definition["name"])
             if old is not None and old.proc is not None:
                 raise Refused("%s is already running as process %d" % (old.name, old.proc.pid))
-            servers[definition["name"]] = ServerProcess(self.host.folder, definition, self.host.notify)
+            servers[definition["name"]] = self._new_server(definition)
             server = servers[definition["name"]]
             if request.get("booted"):
                 server.report_disk()
@@ -108,7 +103,7 @@ class HostOperations:
         """Handles `define`: sets a stopped server's definition, and deletes its data if `empty` is set."""
         definition, host = check_definition(request.get("server")), self.host
         if definition["name"] not in host.servers:
-            host.servers[definition["name"]] = ServerProcess(host.folder, definition, host.notify)
+            host.servers[definition["name"]] = self._new_server(definition)
         server = host.servers[definition["name"]]
         if server.proc is not None:
             raise Refused("%s is already running as process %d" % (server.name, server.proc.pid))
@@ -119,17 +114,9 @@ class HostOperations:
         assert isinstance(data, DataAction)
         return (yield from data.erase()) if request.get("empty") else {}
 
-    def _attach(self, request: dict[str, Any]) -> Operation:
-        """Handles `attach`: finds a server that somebody else runs, monitors it, and returns its pid."""
-        definition = check_attached(request.get("server"))
-        server_class = PodServer if definition.get("in_pod") else AttachedServer
-        server = server_class(
-            self.host.folder, definition, self.host.notify, self.host.later, self.host.update_watchdog
-        )
-        verified = yield from server.watch()
-        self.host.servers[server.name] = server
-        self.host.update_watchdog()
-        return verified
+    def _new_server(self, definition: dict[str, Any]) -> ServerProcess:
+        sandboxes = (create(definition[key]) for key, create in self._code.sandboxes.items() if definition.get(key))
+        return ServerProcess(self.host.folder, definition, self.host.notify, next(sandboxes, None))
 
     def _stop(self, request: dict[str, Any]) -> Operation:
         """Handles `stop`: stops the server permanently, gracefully unless `how` is "kill"."""
@@ -145,7 +132,7 @@ class HostOperations:
         """Handles `retry`: schedules a restart of our server if it is down and no restart is scheduled."""
         yield from ()
         server = self.host.server(request)
-        if server.proc is None and server.restart_at is None and not server.attached:
+        if server.proc is None and server.restart_at is None and not server.is_external:
             server.plan_restart()
         return {}
 
@@ -174,7 +161,7 @@ class HostOperations:
     def end_servers(self) -> Operation:
         """Stops every server permanently, and returns the evidence by server name.
 
-        An attached server is left running instead.
+        An external server is left running instead.
         """
         results: dict[str, Any] = {}
         try:
@@ -183,36 +170,6 @@ class HostOperations:
         finally:
             self.host.update_watchdog()
         return results
-
-    # ---- pods --------------------------------------------------------------------------------------------------------
-
-    def _pod_server(self, request: dict[str, Any]) -> PodServer:
-        """Returns the server of a request that is only valid for pods. Raises Refused."""
-        server = self.host.server(request)
-        if not isinstance(server, PodServer):
-            raise Refused("the server is not in a Kubernetes pod")
-        return server
-
-    def _expect_deletion(self, request: dict[str, Any]) -> Operation:
-        """Handles `expect-deletion`: notes whether a fault is about to delete the server's pod."""
-        yield from ()
-        self._pod_server(request).expect_deletion(bool(request.get("expected")))
-        return {}
-
-    def _retire(self, request: dict[str, Any]) -> Operation:
-        """Handles `retire`: returns whether the server of a deleted pod is `gone`. If so, it removes our queues."""
-        verified = yield from self._pod_server(request).retire()
-        if verified["gone"]:
-            with contextlib.suppress(Refused):  # the network device may already have vanished with the pod
-                self.host.queues.heal()
-        return verified
-
-    def _follow(self, request: dict[str, Any]) -> Operation:
-        """Handles `follow`: switches the network faults to the current addresses in `book`."""
-        yield from ()
-        self.host.rules.is_routed = True
-        self.host.rules.follow(check_book(request.get("book")))
-        return {}
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 
@@ -301,7 +258,7 @@ class HostOperations:
     def undo_all(self) -> Operation:
         """Cancels all triggers, undoes every fault, and returns the ids of the undone `faults`.
 
-        A killed server stays down, unless it is an attached server.
+        A killed server stays down, unless it is an external server.
         """
         self.host.triggers.disarm_all("every fault was undone")
         return self._exclusively(self._busy.union(self.possibly_in_force()), self._heal_actions())

@@ -19,7 +19,7 @@ def relay(path: str) -> str | None:
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     sock.connect(path)
     try:
-        sock.sendall(json.dumps({"attach": os.environ.get("SSH_CONNECTION", "")}).encode() + b"\n")
+        sock.sendall(json.dumps({"relay": os.environ.get("SSH_CONNECTION", "")}).encode() + b"\n")
         while True:
             ready, _, _ = select.select([0, sock.fileno()], [], [])
             if sock.fileno() in ready:

@@ -7,9 +7,10 @@ undoes the last state that it received, and `heal_after_s` later kills the serve
 Each line is a complete state:
 
     {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "guardians": [[pid, started]],
-     "attached": [{"who", "start", "find", ...}],
      "clocks": [...], "host_clock": {"boot", "lead"}, "mounts": [...],
      "commands": [["ip", "route", "flush", ...]], "files": [...]}
+
+Any other key lists servers that somebody else runs, which a plug-in restores (`HostCode.restore`).
 
 The last state is also saved in the injector's folder, along with the pids of the daemon and the watchdog. If both are
 killed, the controller runs `heal_folder` through a separate command. Processes are identified by pid and start time, so
@@ -29,20 +30,24 @@ import signal
 import sys
 import time
 import traceback
+from collections.abc import Iterator
 from typing import Any
 
-from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector import host_code, linux
 from onethrone.nemesis.injector.clock import vdso, wall_clock
 from onethrone.nemesis.injector.disk.volume import DataVolume, unmount
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.network import addresses, net, packet_queues
-from onethrone.nemesis.injector.server import attached
 from onethrone.nemesis.injector.server.process_tree import ProcessTree
 
 DELETE_RULES_S = 20.0
 """Maximum seconds to retry removing the firewall rules."""
 STATE = "state.json"
 """The file in the injector's folder that holds the last state."""
+_OWN_KEYS = (
+    *("injector", "stuck", "dismissed", "table", "queues", "servers", "guardians"),
+    *("clocks", "host_clock", "mounts", "commands", "folders", "files"),
+)
 
 
 class Watchdog:
@@ -50,6 +55,7 @@ class Watchdog:
 
     def __init__(self, folder: str, heal_after_s: float) -> None:
         self._path = os.path.join(folder, STATE)
+        host_code.in_archive()  # before the fork, because the archive may be gone when the watchdog needs it
         read_fd, self._write_fd = os.pipe()
         watchdog = os.fork()
         if watchdog == 0:
@@ -187,7 +193,7 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     clock_error = wall_clock.heal(state.get("host_clock"))
     if clock_error:
         stuck.append("the host's clock is still wrong (%s)" % clock_error)
-    stuck.extend(filter(None, map(attached.restore, state.get("attached", []))))
+    stuck.extend(filter(None, _restore_external(state)))
     tree.signal(signal.SIGCONT, helpers=True)
     if not (rules_removed or _remove_rules(DELETE_RULES_S)):  # retried only now, so that it delays no other undo
         stuck.append("cannot remove Onethrone's firewall rules (see `nft list ruleset`)")
@@ -201,6 +207,17 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     _delete_files(state)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck
+
+
+def _restore_external(state: dict[str, Any]) -> Iterator[str | None]:
+    """Restores the servers that somebody else runs, and yields an error message or None for each."""
+    restore = host_code.in_archive().restore
+    for key in sorted(state.keys() - set(_OWN_KEYS)):
+        for server in state[key]:
+            if key in restore:
+                yield restore[key](server)
+            else:  # the state is from an earlier run with other plug-ins, and must not be forgotten
+                yield "a server (%s) may still be paused or down (`onethrone heal` restores it)" % key
 
 
 def _undo_by_command(command: list[str]) -> str | None:

@@ -12,6 +12,8 @@ from onethrone.extension import Named, Offer
 from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.jobs.extension import CampaignCounting
@@ -190,6 +192,12 @@ def _campaign_planning() -> CampaignPlanning:
     return ApplicationCampaigns()
 
 
+def _lost_replies_on_host() -> ModuleType:
+    from onethrone.plugins.applications.injector import lost_replies
+
+    return lost_replies
+
+
 PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
@@ -230,4 +238,5 @@ PLUGIN = Plugin(
         ),
     ),
     fault_types=(Named("lose-replies", _lose_replies),),
+    host_code=(_lost_replies_on_host,),
 )

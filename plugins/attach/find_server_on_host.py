@@ -148,7 +148,7 @@ def describe_pid_file(path: str, start: str) -> dict[str, Any]:
 
 
 def describe_pod(command: list[str]) -> dict[str, Any]:
-    """Returns the server in this host's pod. `command` runs `nemesis.injector.pods`. Raises ServerNotFound."""
+    """Returns the server in this host's pod. `command` runs the node's agent. Raises ServerNotFound."""
     first_pid = run(*command, "pid")
     if not first_pid:
         raise ServerNotFound("the pod's container is not running")

@@ -11,6 +11,8 @@ from onethrone.extension import Offer
 from onethrone.plugin import Campaigning, Planning, Plugin
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
     from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.platform import TraitsReader
     from onethrone.harness.plan.rules import PlanRules
@@ -66,6 +68,12 @@ def _campaign_planning() -> CampaignPlanning:
     return AttachedCampaigns()
 
 
+def _attached_on_host() -> ModuleType:
+    from onethrone.plugins.attach.injector import attached
+
+    return attached
+
+
 PLUGIN = Plugin(
     name="attach",
     summary="Tests servers that are already running.",
@@ -74,4 +82,5 @@ PLUGIN = Plugin(
     platforms=(PlatformLoaders(_traits, _platform),),
     plan_keys=(PlanKey("attach", _plan_part, in_campaign=None, trust=_TRUST),),
     planning=(Planning(rules=_plan_rules),),
+    host_code=(_attached_on_host,),
 )

@@ -12,7 +12,7 @@ program, the *launcher*, so faults find them like those of any other server (`ne
     programs/NAME/rootfs      the image, a read-only layer
     container/data            what survives a restart: the writable `layer`, and the `volumes`
     container/fixed           read-only and single-file volumes, which do not count as data
-    container/status.json     for the injector (`nemesis.injector.container`)
+    container/status.json     for the injector (`plugins.images.injector.container`)
 
 Design:
 

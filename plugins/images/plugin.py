@@ -9,6 +9,8 @@ from onethrone.extension import Named
 from onethrone.plugin import Planning, Plugin
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.systems.packages.source import ProgramSource
 
@@ -36,10 +38,17 @@ def _packing() -> Packing:
     return ImagePacking()
 
 
+def _container_on_host() -> ModuleType:
+    from onethrone.plugins.images.injector import container
+
+    return container
+
+
 PLUGIN = Plugin(
     name="images",
     summary="Runs servers from container images.",
     program_sources=(Named("image", _program_source),),
     plan_keys=(PlanKey("images", _plan_part, in_campaign=None, trust=_TRUST),),
     planning=(Planning(packing=_packing),),
+    host_code=(_container_on_host,),
 )

@@ -15,6 +15,8 @@ from onethrone.extension import Named, Offer
 from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
     from onethrone.harness.campaign.planning.extension import CampaignPlanning
@@ -215,6 +217,18 @@ def _wait_wording() -> object:
     return PodWaits()
 
 
+def _pods_on_host() -> ModuleType:
+    from onethrone.plugins.kubernetes.injector import pods
+
+    return pods
+
+
+def _in_pod_on_host() -> ModuleType:
+    from onethrone.plugins.kubernetes.injector import in_pod
+
+    return in_pod
+
+
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
@@ -254,4 +268,5 @@ PLUGIN = Plugin(
         ),
     ),
     fault_types=(Named("delete-pod", _delete_pod),),
+    host_code=(_pods_on_host, _in_pod_on_host),
 )

@@ -50,7 +50,7 @@ class Program:
 OWN_PROGRAMS = {
     r"^\S+ -I -S -c # onethrone guardian": Program("guardian", INJECTORS, SERVERS),
     r"^\S+ -I( -S)? -c # onethrone: supervisor of syncs": Program("sync supervisor", INJECTORS, INJECTORS),
-    r"^\S*python\S* .*onethrone-injector\.pyz attach": Program("injector's relay", INJECTORS, INJECTORS),
+    r"^\S*python\S* .*onethrone-injector\.pyz relay": Program("injector's relay", INJECTORS, INJECTORS),
     r"^\S*python\S* .*onethrone-injector\.pyz": Program("injector", INJECTORS, INJECTORS),
     r"^\S*python\S* .*onethrone-resolver\.py": Program("resolver", HELPERS, HELPERS),
     r"^\S*python\S* .*clients_on_host\.py": Program("clients_on_host.py", CLIENTS, CLIENTS),

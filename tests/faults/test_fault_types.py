@@ -115,7 +115,7 @@ ROWS = {
         on_clients("reorder-clients", percent=0.01, delay_ms=1000),
         on_clients("corrupt-clients", percent=100),
         on_clients("slow-store"),
-        Row("lose-replies"),  # tests/nemesis/injector/network/test_lost_replies.py watches a client
+        Row("lose-replies"),  # tests/plugins/applications/test_lost_replies.py watches a client
         inside("dns", "lookup fails", answer="nxdomain"),
     ],
     "data": [

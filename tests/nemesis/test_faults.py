@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 
 from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
+from onethrone.extension import installed
+from onethrone.harness.hosts.injector_archive import require_actions
 from onethrone.harness.simulator.fault_models import fault_models
 from onethrone.nemesis.fault_types.interface import EFFECTS, by_sender
 from onethrone.nemesis.faults import (
@@ -14,10 +16,9 @@ from onethrone.nemesis.faults import (
     FaultError,
     FaultSpec,
     ResolvedFault,
+    backends_in,
     check,
-    check_actions,
     conflicts,
-    installed_backends,
     resolve,
 )
 from onethrone.nemesis.targets import ClusterView
@@ -162,7 +163,7 @@ def test_fault_types_that_spoil_each_other_are_not_in_one_run() -> None:
 
 
 def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
-    assert {name for name, backend in installed_backends().items() if not backend.test} == {
+    assert {name for name, backend in backends_in(FAULT_TYPES).items() if not backend.test} == {
         "nft",
         "numgen",
         "limit",
@@ -190,7 +191,7 @@ def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_a
 
 
 def test_every_fault_type_has_its_action_its_fault_model_and_an_effect_that_the_checkers_know() -> None:
-    check_actions()
+    require_actions(FAULT_TYPES.values(), installed())
     assert {fault_type.simulation for fault_type in FAULT_TYPES.values()} <= {"", *fault_models()}
     assert set(EFFECTS) == {*ON_HOSTS, *ON_LINKS} - {"name"}
 
@@ -198,7 +199,7 @@ def test_every_fault_type_has_its_action_its_fault_model_and_an_effect_that_the_
 def test_the_page_on_faults_says_what_each_capability_takes() -> None:
     table = reference.PAGES["faults"].read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
     documented = {name for line in table.splitlines()[2:] for name in line.split("|")[1].split("`")[1::2]}
-    assert documented == installed_backends().keys()
+    assert documented == backends_in(FAULT_TYPES).keys()
 
 
 def test_the_clients_of_a_store_are_its_candidates() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,10 +12,10 @@ from onethrone.extension import Named
 from onethrone.nemesis.faults import fault_types_in, fault_types_of
 from onethrone.plugin import Plugin
 from tests.support.paths import ROOT
-from tests.support.plugins import installed_plugins
+from tests.support.plugins import installed_plugins, write_entry_points
 
 PAGE = ROOT / "docs" / "writing-a-fault.md"
-FAULT_TYPE_SOURCE, ACTION = re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
+FAULT_TYPE_SOURCE, ACTION, DECLARATION = re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
 
 
 @contextmanager
@@ -32,15 +31,16 @@ def registered_fault_type(source: str = FAULT_TYPE_SOURCE) -> Iterator[str]:
         yield fault_type.name
 
 
-def checkout_with_the_fault_type(folder: Path) -> Path:
-    """Make a package `onethrone` in the folder, with the page's two changes.  Returns the folder, for PYTHONPATH."""
-    package = folder / "onethrone"
-    shutil.copytree(ROOT / "nemesis", package / "nemesis")
-    for entry in (ROOT / "onethrone").iterdir():
-        if entry.name not in ("nemesis", "__pycache__"):
-            (package / entry.name).symlink_to(entry)
-    (folder / "pyproject.toml").symlink_to(ROOT / "pyproject.toml")
-    (package / "nemesis/fault_types/no_route.py").write_text(FAULT_TYPE_SOURCE, encoding="utf-8")
-    with (package / "nemesis/injector/actions.py").open("a", encoding="utf-8") as actions:
-        actions.write(f"\n\n{ACTION}")
+def package_with_the_fault_type(folder: Path) -> Path:
+    """Installs the page's plug-in in the folder. Returns the folder, for PYTHONPATH."""
+    package = folder / "onethrone_routes"
+    package.mkdir(parents=True)
+    for name, source in {
+        "__init__": "",
+        "no_route": FAULT_TYPE_SOURCE,
+        "on_host": ACTION,
+        "plugin": DECLARATION,
+    }.items():
+        (package / f"{name}.py").write_text(source, encoding="utf-8")
+    write_entry_points(folder, routes="onethrone_routes.plugin:PLUGIN")
     return folder

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from onethrone.extension import installed
 from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.provision.lab import Lab
@@ -113,7 +114,12 @@ def ensemble(hosts: int, heal_after_s: float = 30.0) -> Iterator[Ensemble]:
         seen = InjectorReports()
         injectors = stack.enter_context(
             Injectors(
-                injector_remotes, DIRECTORY, heal_after_s=heal_after_s, on_lines=seen.on_lines, on_event=seen.on_event
+                injector_remotes,
+                DIRECTORY,
+                heal_after_s=heal_after_s,
+                on_lines=seen.on_lines,
+                on_event=seen.on_event,
+                plugins=installed(),
             )
         )
         yield Ensemble(lab, remotes, injectors, seen)
@@ -210,7 +216,7 @@ class Packets:
 IDLE = "import time\nprint('up')\nwhile True: time.sleep(60)"
 # The processes of the injector and what it started, but not those of sshd's sessions.
 LIST_PROCESSES = (
-    "ps -eo pid=,args= | grep -E 'onethrone-injector|nft -i|time.sleep\\(60\\)' | grep -v -e grep -e attach || true"
+    "ps -eo pid=,args= | grep -E 'onethrone-injector|nft -i|time.sleep\\(60\\)' | grep -v -e grep -e relay || true"
 )
 
 

@@ -4,7 +4,7 @@
     remote.connect()
     remote.run(["hostname"], deadline_s=10).text          # 'n3'
     remote.put(archive, "/var/lib/onethrone/node.pyz", 0o644)
-    injector = remote.spawn("python3 injector.pyz attach --dir /run/onethrone")
+    injector = remote.spawn("python3 injector.pyz relay --dir /run/onethrone")
     injector.send_line(b'{"id": 1, "do": "hello"}')
     injector.read_line(deadline_s=5)
 

@@ -12,7 +12,7 @@ from onethrone.harness.hosts import reboots
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.plan import latency
-from onethrone.harness.plan.schema import Plan, plugins_with
+from onethrone.harness.plan.schema import Plan, plugins_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.faults.loads import Loads
@@ -58,7 +58,7 @@ class FaultRouter:
         self._intake = intake
         self._monitor = monitor
         self._system = system
-        plugins = plugins_with(plan, system)
+        plugins = plugins_of(plan, system)
         self._backends = backends_of(plugins)
         self._clock_actions = {
             each.request["do"] for each in fault_types_of(plugins).values() if each.effect == "clock"

@@ -12,6 +12,7 @@ from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.driver_rules import StopRules, WaitRules
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
@@ -112,6 +113,7 @@ def inject_live_faults(
 def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
     """Returns a driver that is ready to inject the schedule's faults on the run's hosts."""
     plan = context.plan
+    replaces_hosts = platform_traits(plan).provides_hosts
     return NemesisDriver(
         schedule,
         context.member_changes.send_all,
@@ -120,22 +122,25 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
         context.monitor,
         context.progress,
         context.deployment.faults.arm,
-        settle_s=plan.nemesis.settle_s,
-        limits=run_schedule.limits_of(plan),
-        detect_s=context.system.profile().timing.detect_s,
-        rejoin_s=max(plan.time.request_s, context.boot_s),
         watch=watch,
         election=context.run_op.election,
-        objection=lambda: context.rules.objection(context.deployment, context.monitor, context.folder.history),
-        extends_for_applications=_has_default_time_limit(context),
-        # A schedule that the user or `shrink` supplies runs in full, because it may be after another finding.
-        failures=None if plan.nemesis.schedule else _create_failure_watch(context),
-        end_by=context.end_by,
-        hosts_start_faults=not platform_traits(plan).provides_hosts,  # a replaced host needs its faults again
-        always_awaits_recovery=platform_traits(plan).provides_hosts,
-        # We would never see a lost pod start, and so would wait for the kubelet again and again.
-        has_lost_control=lambda: platform_traits(plan).provides_hosts and bool(context.deployment.intake.errors),
-        fills_time_limit=time_slack(plan, context.system) == 1,
+        limits=run_schedule.limits_of(plan),
+        waits=WaitRules(
+            settle_s=plan.nemesis.settle_s,
+            detect_s=context.system.profile().timing.detect_s,
+            rejoin_s=max(plan.time.request_s, context.boot_s),
+            extends_for_clients=_has_default_time_limit(context),
+            fills_time_limit=time_slack(plan, context.system) == 1,
+        ),
+        stops=StopRules(
+            objection=lambda: context.rules.objection(context.deployment, context.monitor, context.folder.history),
+            # A schedule that the user or `shrink` supplies runs in full, because it may be after another finding.
+            failures=None if plan.nemesis.schedule else _create_failure_watch(context),
+            end_by=context.end_by,
+            # We would never see the server of a lost host start, and so would wait for it again and again.
+            has_lost_control=lambda: replaces_hosts and bool(context.deployment.intake.errors),
+        ),
+        replaces_hosts=replaces_hosts,
     )
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, plugins_with, roles_of
+from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, plugins_of, roles_of
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.systems.interface import Ensemble, System
@@ -85,7 +85,7 @@ class LiveFaults:
         self.profile = profile = system.profile()
         self.prepare: Callable[[Sequence[FaultSpec]], None] = lambda faults: None
         self._system = system
-        self._plugins = plugins_with(plan, system)
+        self._plugins = plugins_of(plan, system)
         self._ensemble = ensemble
         self._hosts = host_names(plan)
         self._roles = roles_of(plan, system)

@@ -38,6 +38,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.runs.scheduling.driver_rules import WaitRules
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.scheduling.nemesis_driver import POLL_S, STEPS_AT_ONCE, NemesisDriver, SendAll, Step
 from onethrone.harness.util.filesystem import files
@@ -119,10 +120,12 @@ class LiveNemesis(NemesisDriver):
             monitor,
             progress,
             limits=run_schedule.limits_of(plan),
-            detect_s=live_faults.profile.timing.detect_s,
-            rejoin_s=max(plan.time.request_s, live_faults.profile.timing.boot_deadline_s),
             watch=watch,
             election=live_faults.profile.election,
+            waits=WaitRules(
+                detect_s=live_faults.profile.timing.detect_s,
+                rejoin_s=max(plan.time.request_s, live_faults.profile.timing.boot_deadline_s),
+            ),
         )
         self._live_faults = live_faults
         self._path = path

@@ -50,7 +50,7 @@ from onethrone.harness.hosts.injectors import STEP_DEADLINE_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
+from onethrone.harness.runs.scheduling.driver_rules import NO_EARLY_STOP, USUAL_WAITS, StopRules, WaitRules
 from onethrone.harness.runs.scheduling.rejoins import Rejoins
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
@@ -93,8 +93,8 @@ LONG_WAIT, LONG_WAIT_MIN_S = 3, 3.0
 """A wait between two rounds is logged if it exceeds both this multiple of `detect_s` and this many seconds."""
 RESTART_NOTICE_S = 5.0
 """How long the run waits for a supervisor before it tells the user."""
-APPLICATION_NOTICE_S = 10.0
-"""Seconds of waiting only for an application after which the user is told why nothing is happening."""
+CLIENT_NOTICE_S = 10.0
+"""Seconds of waiting only for a client after which the user is told why nothing is happening."""
 CLUSTER_NOTICE_S = 30.0
 """The same for a wait for the cluster. A cluster with long timeouts gets `LONG_WAIT` times its `detect_s`."""
 POLL_S = 0.05
@@ -125,56 +125,32 @@ class NemesisDriver:
         monitor: ClusterMonitor,
         progress: Progress,
         arm: SendArmed | None = None,
-        settle_s: float | None = None,
-        limits: Limits = NO_LIMITS,
-        detect_s: float = 0.0,
-        rejoin_s: float = 60.0,
+        *,
         watch: RunWatch | None = None,
         election: ElectionKind = AMONG_SERVERS,
-        objection: Callable[[], str | None] = lambda: None,
-        extends_for_applications: bool = False,
-        failures: FailureWatch | None = None,
-        end_by: float = math.inf,
-        hosts_start_faults: bool = True,
-        always_awaits_recovery: bool = False,
-        has_lost_control: Callable[[], bool] = lambda: False,
-        fills_time_limit: bool = True,
+        limits: Limits = NO_LIMITS,
+        waits: WaitRules = USUAL_WAITS,
+        stops: StopRules = NO_EARLY_STOP,
+        replaces_hosts: bool = False,
     ) -> None:
         """Prepares to execute `schedule`.
 
         Args:
             arm: Sends faults that wait for a trigger. Required if the schedule has any.
-            settle_s: If set, the maximum wait for convergence before each new fault or phase. See `NemesisPlan`.
-            detect_s: How long the system takes to notice a lost peer. For this long after a fault, an affected server
-                counts as down whatever it last reported, because it may be about to find out that it was dropped.
-            rejoin_s: The maximum wait for servers to rejoin before a fault.
             watch: Reports when the cluster has converged. Required if the schedule has conditions.
-            objection: Called before each fault until the first one starts. If it returns a reason, the schedule ends.
-            extends_for_applications: Whether the time in which only applications are recovering is added to the
-                schedule's time limit.
-            failures: If given, the remaining faults are skipped once this finds a certain failure. Requires `watch`.
-            end_by: The `time.monotonic` value by which the schedule should be over, even if faults have to be skipped.
-            hosts_start_faults: Whether a host may start a triggered fault without asking the controller.
-            always_awaits_recovery: Whether the recovery phases wait for the cluster even in a schedule with fixed
-                times, which cannot know how long a supervisor will take. Requires `watch`.
-            has_lost_control: If this returns True, the schedule ends at once and its faults are undone.
-            fills_time_limit: Whether the faults last until the time limit, so that a long wait displaces some. If not,
-                the time spent waiting for a supervisor is added to the limit.
+            replaces_hosts: Whether the platform replaces hosts, and restarts servers in its own time. Requires `watch`.
         """
-        self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=hosts_start_faults)
+        # The controller has to repeat a fault on a replacement host, so it must be the one that starts the fault.
+        self._scheduler = NemesisScheduler(schedule, limits, hosts_start_faults=not replaces_hosts)
+        self._waits, self._stops = waits, stops
         self._schedule = schedule
         self.cursor = ScheduleCursor(schedule)
         self._watch = watch
         self._restarting_since: dict[str, float] = {}
-        """When the wait for each pod began. It is infinite once the user has been told."""
+        """When the wait for each restart began. It is infinite once the user has been told."""
         self._election = election
-        self._objection = objection
-        self._has_lost_control = has_lost_control
-        self._extends_for_applications = extends_for_applications
-        self._failures = failures
-        self._end_by = end_by
-        self._fills_time_limit = fills_time_limit
-        self._adds_recovery_waits = always_awaits_recovery and not schedule.until
+        self._adds_recovery_waits = replaces_hosts and not schedule.until
+        """A schedule with fixed times cannot know how long the platform's restarts will take."""
         self.stopped_early: EarlyStop | None = None
         """When and why the remaining faults were skipped, if they were."""
         self._send_all = send_all
@@ -183,12 +159,10 @@ class NemesisDriver:
         self._finished = threading.Event()
         self._disarm = threading.Event()
         """Set while hosts must not start triggered faults."""
-        self._detect_s = detect_s
-        self._rejoins = Rejoins(detect_s, rejoin_s, schedule.duration_s)
+        self._rejoins = Rejoins(waits.detect_s, waits.rejoin_s, schedule.duration_s)
         self._slow: set[str] = set()
         """The faults whose answers have already been waited for without success, such as a graceful stop."""
         self._addresses = addresses
-        self._settle_s = settle_s
         self._recorder = recorder
         self._monitor = monitor
         self._has_contenders = bool(monitor.view().contenders)
@@ -217,7 +191,7 @@ class NemesisDriver:
         """Executes each entry of `cursor` when it is due, counting from now. Stops early if the run has to end."""
         started, is_calm = time.monotonic(), True
         # After a slow boot, it is better to leave out whole rounds than to stop in the middle of one.
-        cursor.shorten(max(0.0, started + self._schedule.limit_s - self._end_by))
+        cursor.shorten(max(0.0, started + self._schedule.limit_s - self._stops.end_by))
         while (entry := cursor.next) is not None:
             self._progress.show_delay(None)
             lost_s = self._await_entry(entry, started + entry.at_s)
@@ -225,7 +199,7 @@ class NemesisDriver:
             cursor.shorten(lost_s)
             if self._ends_within(0.0):
                 break
-            if is_calm and entry.fault and (objection := self._objection()):
+            if is_calm and entry.fault and (objection := self._stops.objection()):
                 self._progress.announce(f"{objection}, so no faults will be injected")
                 break
             if self._stop_if_due() and cursor.may_skip:
@@ -257,13 +231,13 @@ class NemesisDriver:
         """
         if not self.cursor.may_skip:
             return math.inf
-        if self.stopped_early or (self._failures and self._failures.failure):
+        if self.stopped_early or (self._stops.failures and self._stops.failures.failure):
             return 0.0
         return self._heal_by()
 
     def _heal_by(self) -> float:
         """Returns the `time.monotonic` value at which full recovery has to begin, if it is to end in time."""
-        return self._end_by - max(self.cursor.expected_recovery_s, self._detect_s)
+        return self._stops.end_by - max(self.cursor.expected_recovery_s, self._waits.detect_s)
 
     def _stop_if_due(self) -> bool:
         """Marks the run as stopping early, and says so, if it has failed or is out of time. Returns True once marked.
@@ -272,7 +246,7 @@ class NemesisDriver:
         may call it.
         """
         if self.stopped_early is None and time.monotonic() >= self._stop_at():
-            failure = self._failures and self._failures.failure
+            failure = self._stops.failures and self._stops.failures.failure
             self.stopped_early = EarlyStop(self._recorder.now(), failure.code if failure else OUT_OF_TIME)
             self._progress.announce(f"{describe_early_stop(self.stopped_early)}; healing, and finishing the run")
         return self.stopped_early is not None
@@ -285,8 +259,8 @@ class NemesisDriver:
         """
         if self._has_contenders and self._scheduler.active:
             return  # a contender that is paused or down cannot send its reports, and a check would wait for them
-        if self._failures and self._watch and entry.fault and not self.stopped_early:
-            self._failures.poll(self._watch.alarms)
+        if self._stops.failures and self._watch and entry.fault and not self.stopped_early:
+            self._stops.failures.poll(self._watch.alarms)
 
     def _is_wait_needless(self, entry: TimelineEntry, waited_s: float) -> bool:
         """Returns True if the run is stopping early, and can abandon the wait `entry` after `waited_s` seconds.
@@ -296,12 +270,12 @@ class NemesisDriver:
         """
         if not self._stop_if_due():
             return False
-        if not (self._failures and self._failures.failure):
+        if not (self._stops.failures and self._stops.failures.failure):
             return entry.wait != "everyone"
         if entry.wait == "everyone":
-            return waited_s > self._failures.recovery_s
+            return waited_s > self._stops.failures.recovery_s
         # A wait that is proving a missed deadline runs out, so that a repeat with the recorded times proves it too.
-        is_proving = waited_s and entry.fault and catalog.is_liveness(self._failures.failure.guarantee)
+        is_proving = waited_s and entry.fault and catalog.is_liveness(self._stops.failures.failure.guarantee)
         return not is_proving or time.monotonic() >= self._heal_by()
 
     def _await_answers(self, last: TimelineEntry, due: float, following: TimelineEntry | None) -> float:
@@ -338,8 +312,8 @@ class NemesisDriver:
         Returns the seconds of extra waiting, by which the rest of the schedule is delayed.
         """
         lost_s = 0.0
-        if self._settle_s is not None and entry.step not in (STOP, WAIT):
-            lost_s += self._await_settled(self._settle_s)
+        if self._waits.settle_s is not None and entry.step not in (STOP, WAIT):
+            lost_s += self._await_settled(self._waits.settle_s)
         is_aborted = self._ends_within(min(due + lost_s, self._stop_at()) - time.monotonic())
         if entry.step == START and not (is_aborted or self._stop_if_due()):
             lost_s += self._await_leader(entry) + self._await_servers()
@@ -385,25 +359,25 @@ class NemesisDriver:
     def _ends_within(self, wait_s: float) -> bool:
         """Sleeps for up to `wait_s` seconds. Returns True, possibly early, if the schedule has to be aborted."""
         for slice_s in signals.slices(wait_s):
-            if self._recorder.failed.wait(slice_s) or self.not_undone or self._has_lost_control():
+            if self._recorder.failed.wait(slice_s) or self.not_undone or self._stops.has_lost_control():
                 return True
             if self._watch is not None:
                 self._watch.catch_up()
         return False
 
     def _await_condition(self, entry: TimelineEntry, due: float, needs_replicas: bool) -> tuple[float, float]:
-        """Waits until the cluster and the applications have recovered, or their deadlines have passed.
+        """Waits until the cluster and the clients have recovered, or their deadlines have passed.
 
         Returns the seconds since the entry was `due`, and how many of them do not count against the time limit. For
         `needs_replicas`, see `Watch.outcome`.
         """
         assert self._watch is not None
-        outcome, for_applications_s, for_restarts_s = self._await_outcome(entry, self._watch, needs_replicas)
+        outcome, for_clients_s, for_restarts_s = self._await_outcome(entry, self._watch, needs_replicas)
         if entry.begins_round or outcome == DEADLINE_PASSED:
             self._check_for_failure(entry)
         waited_s = max(0.0, time.monotonic() - due)
-        exempt_s = min(waited_s, for_applications_s) if self._extends_for_applications else 0.0
-        if not self._fills_time_limit:
+        exempt_s = min(waited_s, for_clients_s) if self._waits.extends_for_clients else 0.0
+        if not self._waits.fills_time_limit:
             exempt_s = min(waited_s, exempt_s + for_restarts_s)
         self._progress.extend(exempt_s)
         if not outcome:
@@ -414,25 +388,25 @@ class NemesisDriver:
             self._progress.announce(f"{join_names(late)} did not recover in time; continuing")
         if outcome == DEADLINE_PASSED and not entry.holds:
             self._progress.log(f"{self._watch.describe_deadline()}; continuing")
-        elif entry.begins_round and waited_s - for_applications_s > max(LONG_WAIT * self._detect_s, LONG_WAIT_MIN_S):
+        elif entry.begins_round and waited_s - for_clients_s > max(LONG_WAIT * self._waits.detect_s, LONG_WAIT_MIN_S):
             advice = (
                 ", so the run has time for fewer faults; raise --time-limit to fit more"
-                if self._schedule.limit_s and self._fills_time_limit
+                if self._schedule.limit_s and self._waits.fills_time_limit
                 else ""
             )
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")
         return waited_s, exempt_s
 
     def _await_outcome(self, entry: TimelineEntry, watch: RunWatch, needs_replicas: bool) -> tuple[str, float, float]:
-        """Waits for the cluster and applications to recover as `entry` requires, and says what takes long.
+        """Waits for the cluster and clients to recover as `entry` requires, and says what takes long.
 
-        Returns (outcome, seconds spent waiting only for applications, seconds spent waiting for a supervisor). The
+        Returns (outcome, seconds spent waiting only for clients, seconds spent waiting for a supervisor). The
         outcome is "" if the wait was abandoned because the run is ending.
         """
-        for_applications_s = for_restarts_s = 0.0
+        for_clients_s = for_restarts_s = 0.0
         announced: set[str] = set()
         polled = time.monotonic()
-        began, long_s = polled, max(self._detect_s, LONG_WAIT_MIN_S) * LONG_WAIT
+        began, long_s = polled, max(self._waits.detect_s, LONG_WAIT_MIN_S) * LONG_WAIT
         if self._is_wait_needless(entry, 0.0):
             return "", 0.0, 0.0
         while self._awaits_change(entry) or not (outcome := watch.outcome(needs_replicas)):
@@ -440,16 +414,16 @@ class NemesisDriver:
             if polled - began > long_s:
                 self._check_for_failure(entry)
             if self._ends_within(POLL_S) or self._is_wait_needless(entry, time.monotonic() - began):
-                return "", for_applications_s, for_restarts_s
+                return "", for_clients_s, for_restarts_s
             previous, polled = polled, time.monotonic()
             delay = None
             if restarts:
                 for_restarts_s += polled - previous
             elif awaited := watch.awaited_clients:
-                for_applications_s += polled - previous
-                if for_applications_s > APPLICATION_NOTICE_S:
+                for_clients_s += polled - previous
+                if for_clients_s > CLIENT_NOTICE_S:
                     delay = _describe_wait(entry, awaited)
-            elif polled - began - for_restarts_s - for_applications_s > max(long_s, CLUSTER_NOTICE_S):
+            elif polled - began - for_restarts_s - for_clients_s > max(long_s, CLUSTER_NOTICE_S):
                 delay = _AWAITING_CLUSTER
             self._progress.show_delay(
                 f"waiting for {restarts.supervisor} to bring {restarts.noun} back" if restarts else delay
@@ -457,7 +431,7 @@ class NemesisDriver:
             if delay and delay not in announced:
                 announced.add(delay)
                 self._progress.announce(delay)
-        return outcome, for_applications_s, for_restarts_s
+        return outcome, for_clients_s, for_restarts_s
 
     def _awaits_change(self, entry: TimelineEntry) -> bool:
         """Returns True if the entry begins a new round of faults, but must first wait for a membership change.
@@ -705,9 +679,9 @@ class NemesisDriver:
         self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
-def _describe_wait(entry: TimelineEntry, applications: list[str]) -> str:
-    """Returns a progress message that says which applications the run is waiting for, and which fault stays active."""
-    text = f"the cluster accepts writes; waiting for {join_names(applications)} to recover"
+def _describe_wait(entry: TimelineEntry, clients: list[str]) -> str:
+    """Returns a progress message that says which clients the run is waiting for, and which fault stays active."""
+    text = f"the cluster accepts writes; waiting for {join_names(clients)} to recover"
     if entry.holds and entry.fault:
         return f"{text} while {entry.fault.id} {entry.fault.type} is still active"
     return text

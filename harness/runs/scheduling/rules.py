@@ -12,7 +12,7 @@ from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan import generated_schedule
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schema import Plan, RoleSource, events_of, plugins_with, time_limit_s
+from onethrone.harness.plan.schema import Plan, RoleSource, events_of, plugins_of, time_limit_s
 from onethrone.harness.runs.scheduling.weaknesses import weaknesses_of
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.nemesis import generator
@@ -78,7 +78,7 @@ class ScheduleRules:
 
     def __init__(self, plan: Plan, system: System) -> None:
         self.plan, self.system, self.profile = plan, system, system.profile()
-        self.plugins = plugins_with(plan, system)
+        self.plugins = plugins_of(plan, system)
 
     @property
     def time_unit_s(self) -> float:
@@ -163,7 +163,7 @@ def schedule_extensions(plugins: Collection[str]) -> list[ScheduleExtension]:
 
 def schedule_rules(plan: Plan, system: System) -> ScheduleRules:
     """Returns the rules for this system's kind of election."""
-    for extension in schedule_extensions(plugins_with(plan, system)):
+    for extension in schedule_extensions(plugins_of(plan, system)):
         if rules := extension.rules(plan, system):
             return rules
     return ScheduleRules(plan, system)
@@ -175,7 +175,7 @@ def time_slack(plan: Plan, system: System) -> int:
 
 
 def _opening_slack(plan: Plan, system: System) -> int | None:
-    slacks = (extension.opening_slack(plan, system) for extension in schedule_extensions(plugins_with(plan, system)))
+    slacks = (extension.opening_slack(plan, system) for extension in schedule_extensions(plugins_of(plan, system)))
     return max(filter(None, slacks), default=None)
 
 

@@ -40,7 +40,6 @@ from onethrone.harness.plan.checks import (
     why_no_membership,
 )
 from onethrone.harness.plan.hosts import host_spec, spares_of
-from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import (
     Plan,
@@ -49,7 +48,6 @@ from onethrone.harness.plan.schema import (
     hosts_of_services,
     low_thresholds,
     plugins_of,
-    plugins_with,
     roles_of,
     service_hosts,
     system_of,
@@ -120,7 +118,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     schedule = _read_schedule(plan)
     if plan.nemesis.repeat == "times":
         schedule = generated_schedule.with_recorded_times(schedule, written_schedule.name_of(plan.nemesis.schedule))
-    for extension in schedule_extensions(named_plugins(plan)):
+    for extension in schedule_extensions(plugins_of(plan)):
         schedule = extension.adapt_written(plan, schedule)
     fault_types = plan.nemesis.faults or _fault_types_of(schedule)
     faults = tuple(fault for fault in schedule.faults if fault.type in fault_types)
@@ -257,7 +255,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     directory. If `plan` is given, `of_hosts` may include the hosts of its services.
     """
     servers = system
-    plugins = plugins_with(plan, system) if plan else ()
+    plugins = plugins_of(plan, system) if plan else ()
     backends = backends_of(plugins).values()
     if plan:
         system = _with_services(plan, system)
@@ -367,7 +365,7 @@ def expected_capabilities(plan: Plan, system: System, fault_types: Iterable[str]
     The hosts are assumed to have what is usual for their type, and whatever the user's `fault_types` need.
     """
     spec = host_spec(plan.hosts)
-    backends = {backend for backend in backends_of(plugins_with(plan, system)).values() if backend.common}
+    backends = {backend for backend in backends_of(plugins_of(plan, system)).values() if backend.common}
     backends.update(backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends)
     if is_lab(spec):
         backends.add(RESOLVER)
@@ -386,7 +384,7 @@ def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capab
     if plan.nemesis.schedule or plan.nemesis.faults:
         return {}
     impossible, platform = (
-        impossible_fault_types(system, capabilities, plugins_with(plan, system)),
+        impossible_fault_types(system, capabilities, plugins_of(plan, system)),
         platform_traits(plan),
     )
     if platform.default_fault_types is not None:
@@ -399,7 +397,7 @@ def describe_unsupported_on_hosts(
 ) -> list[str]:
     """Returns one line per reason for the default fault types that these hosts lack but better hosts would support."""
     anywhere = impossible_usual_fault_types(
-        plan, system, perfect_capabilities(ensemble.nodes, system, plugins_with(plan, system))
+        plan, system, perfect_capabilities(ensemble.nodes, system, plugins_of(plan, system))
     )
     here = impossible_usual_fault_types(plan, system, _of_servers(capabilities, ensemble))
     return Untestable({fault_type: why for fault_type, why in here.items() if fault_type not in anywhere}).reasons
@@ -411,7 +409,7 @@ def untestable(plan: Plan, system: System, ensemble: Ensemble) -> Untestable:
         return Untestable()
     run = parse_run(run_op_value(plan, system, ensemble))
     run.impossible_faults = impossible_usual_fault_types(
-        plan, system, perfect_capabilities(ensemble.nodes, system, plugins_with(plan, system))
+        plan, system, perfect_capabilities(ensemble.nodes, system, plugins_of(plan, system))
     )
     return Untestable.of(run)
 
@@ -612,7 +610,7 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
     capabilities = _of_servers(capabilities, ensemble)
     present, impossible = (
         _capabilities_for_generator(plan, _available_backends(capabilities)),
-        impossible_fault_types(system, capabilities, plugins_with(plan, system)),
+        impossible_fault_types(system, capabilities, plugins_of(plan, system)),
     )
     context = schedule_rules(plan, system).context(present, run_op_value(plan, system, ensemble))
     lacks = {name: each.why_not(context) for name, each in scenarios_of(context.plugins).items() if each.suits(context)}

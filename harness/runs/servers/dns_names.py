@@ -14,8 +14,7 @@ from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems.interface import Node, ServerSpec
 from onethrone.harness.systems.sandbox import Sandbox
 from onethrone.nemesis.fault_types.interface import Request
-from onethrone.nemesis.injector.network.dns_control import NAME
-from onethrone.nemesis.injector.network.resolver import name_of
+from onethrone.nemesis.injector.network.resolver import NAME, name_of
 
 
 def has_resolvers(cluster: ConnectedHosts) -> bool:

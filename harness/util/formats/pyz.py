@@ -20,7 +20,7 @@ import importlib.util
 import io
 import marshal
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from onethrone.harness import UsageError
@@ -30,23 +30,38 @@ _EPOCH = (1980, 1, 1, 0, 0, 0)
 _MAIN = "import sys\n\nfrom {package}.__main__ import main\n\nsys.exit(main())\n"
 
 
-def build(package: str, *, compiled: bool = False) -> bytes:
+def build(
+    package: str, *, compiled: bool = False, modules: Sequence[str] = (), files: Mapping[str, bytes] | None = None
+) -> bytes:
     """Returns an archive with all modules of `package`, which runs `main()` of `<package>.__main__`.
 
     `package` is a dotted name such as "onethrone.nemesis.injector". Its parent packages are empty in the archive. With
-    `compiled`, the archive also contains bytecode.
+    `compiled`, the archive also contains bytecode. `modules` names further modules or packages to include, and `files`
+    has further files by path.
     """
     spec = importlib.util.find_spec(package)
     if spec is None or not spec.submodule_search_locations:
         raise UsageError(f"{package}: cannot build an archive, because there is no such package")
-    folder = Path(spec.submodule_search_locations[0])
-    top = folder.parents[package.count(".")]
-    names = {path.relative_to(top).as_posix(): path.read_bytes() for path in folder.rglob("*.py")}
-    names |= {f"{above.as_posix()}/__init__.py": b"" for above in folder.relative_to(top).parents if above.name}
+    paths = {name: path for each in (package, *modules) for name, path in _source_files(each).items()}
+    parents = (above for each in (package, *modules) for above in Path(*each.split(".")).parents if above.name)
+    names = {f"{above.as_posix()}/__init__.py": b"" for above in parents}
+    names |= {name: path.read_bytes() for name, path in paths.items()}
     digest = hashlib.blake2b(b"".join(names[name] for name in sorted(names)), digest_size=8).hexdigest()
     if compiled:
-        names |= {f"{name}c": _bytecode(top / name, source) for name, source in names.items()}
+        names |= {f"{name}c": _bytecode(paths.get(name, Path(name)), source) for name, source in names.items()}
+    names |= files or {}
     return pack({**names, "digest": digest.encode(), "__main__.py": _MAIN.format(package=package).encode()})
+
+
+def _source_files(module: str) -> dict[str, Path]:
+    """Returns the file of a module, or all Python files of a package, by their paths in an archive."""
+    spec, stem = importlib.util.find_spec(module), module.replace(".", "/")
+    if spec and spec.submodule_search_locations:
+        folder = Path(spec.submodule_search_locations[0])
+        return {f"{stem}/{path.relative_to(folder).as_posix()}": path for path in folder.rglob("*.py")}
+    if spec and spec.origin:
+        return {f"{stem}.py": Path(spec.origin)}
+    raise UsageError(f"{module}: cannot build an archive, because there is no such module")
 
 
 @functools.cache

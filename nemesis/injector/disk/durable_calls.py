@@ -12,7 +12,7 @@ import mmap
 import os
 import stat
 
-from onethrone.nemesis.injector import container
+from onethrone.nemesis.injector import sandbox
 from onethrone.nemesis.injector.disk import seccomp
 from onethrone.nemesis.injector.disk.seccomp import TrappedCall
 from onethrone.nemesis.injector.disk.unsynced import UnsyncedWrites
@@ -91,7 +91,7 @@ def _rename(writes: UnsyncedWrites, call: TrappedCall) -> None:
     """Reads the source and target of a trapped rename call, and records the rename in `writes`."""
     places = (_AT_FDCWD, call.args[0], _AT_FDCWD, call.args[1]) if call.name == "rename" else call.args
     source, target = _path(call, places[0], places[1]), _path(call, places[2], places[3])
-    if not all(map(os.path.isdir, map(os.path.dirname, (source, target)))) and container.is_in_container(call.pid):
+    if not all(map(os.path.isdir, map(os.path.dirname, (source, target)))) and sandbox.is_in_container(call.pid):
         writes.sync_all()  # an absolute symlink in the container resolves differently for us
     writes.rename(source, target)
 
@@ -150,7 +150,7 @@ def _open_synchronously(writes: UnsyncedWrites, call: TrappedCall, path: str, fl
     """
     if flags & os.O_TMPFILE == os.O_TMPFILE or "/root/proc/" in path or "/root/dev/fd/" in path:
         raise Refused("it writes synchronously to an unnamed file")
-    if container.is_in_container(call.pid):
+    if sandbox.is_in_container(call.pid):
         raise Refused("it writes synchronously to a file in its container")
     folder = os.path.dirname(path)
     if os.path.isdir(folder):

@@ -81,14 +81,14 @@ class Tracer:
                 seen: set[int] = set()
                 while threads := linux.thread_states(call.pid).keys() - seen:
                     seen |= threads
-                    attached = [thread for thread in threads if self._attach(thread)]
-                    if not attached:
+                    traced = [thread for thread in threads if self._trace(thread)]
+                    if not traced:
                         break
         except OSError as error:
             if seccomp.still_waits(call):
                 self._on_uncertainty("the server cannot be traced (%s)" % error.strerror, True)
 
-    def _attach(self, thread: int) -> bool:
+    def _trace(self, thread: int) -> bool:
         """Starts to trace a thread. Returns False if we already trace it or it is gone. Raises OSError."""
         with contextlib.suppress(ProcessLookupError, FileNotFoundError):
             try:

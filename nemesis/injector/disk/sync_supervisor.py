@@ -47,11 +47,11 @@ import time
 from typing import Any, Callable, NamedTuple
 
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.container import Layers, is_in_container
 from onethrone.nemesis.injector.disk import durable_calls, restarts, seccomp
 from onethrone.nemesis.injector.disk.data_files import DataDirectory
 from onethrone.nemesis.injector.disk.seccomp import TrappedCall
 from onethrone.nemesis.injector.disk.unsynced import TICK_S, UnsyncedWrites
+from onethrone.nemesis.injector.sandbox import Layers, is_in_container
 
 SYNCS = ("fsync", "fdatasync", "msync", "sync", "syncfs", "sync_file_range")
 MESSAGE_BYTES = 1 << 17

@@ -41,7 +41,6 @@ from collections.abc import Iterator
 from typing import Any, Callable, NamedTuple
 
 from onethrone.nemesis.injector import inotify
-from onethrone.nemesis.injector.container import Layers
 from onethrone.nemesis.injector.disk.data_files import (
     CHUNK_BYTES,
     NAMED_MAX,
@@ -54,6 +53,7 @@ from onethrone.nemesis.injector.disk.data_files import (
 )
 from onethrone.nemesis.injector.disk.snapshots import BLOCK_BYTES, FileSnapshot
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.sandbox import Layers
 
 WRITEBACK_S = 30.0
 """Seconds after which Linux writes a file without being asked (`vm.dirty_expire_centisecs`)."""

@@ -57,7 +57,7 @@ STOP_S = 5.0
 
 # Linux's numbers, which the socket module lacks.
 _SOL_PACKET, _PACKET_STATISTICS, _PACKET_VNET_HDR, _PACKET_IGNORE_OUTGOING = 263, 6, 15, 23
-_SO_ATTACH_FILTER, _SO_RCVBUFFORCE, _SO_TIMESTAMP, _SO_MARK = 26, 33, 29, 36
+_SO_SET_FILTER, _SO_RCVBUFFORCE, _SO_TIMESTAMP, _SO_MARK = 26, 33, 29, 36  # Linux calls the first SO_ATTACH_FILTER
 _ETH_P_ALL, _ETHERNET_TYPES, _NEEDS_CHECKSUM = 3, (1, 772), 1
 
 # A frame is read and sent with a `virtio_net_hdr`, which says what the device has yet to do to it.
@@ -295,7 +295,7 @@ def _reader(mark: int) -> socket.socket:
     program = array.array("B", b"".join(struct.pack("HBBI", *step) for step in steps))
     sock = _packet_socket()
     sock.setblocking(False)
-    sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(steps), program.buffer_info()[0]))
+    sock.setsockopt(socket.SOL_SOCKET, _SO_SET_FILTER, struct.pack("HP", len(steps), program.buffer_info()[0]))
     sock.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMP, 1)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
     try:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
-import re
 import socket
 import time
 from collections.abc import Generator, Iterable, Sequence
@@ -18,11 +17,11 @@ from typing import Any
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.network import resolver
+from onethrone.nemesis.injector.network.resolver import NAME
 from onethrone.nemesis.injector.server.processes import Operation
 
 LOOKUP_S = 5.0
 """Maximum seconds for the resolver to reply."""
-NAME = re.compile(r"(?=.{1,253}\Z)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 NO_SUCH_NAME = "invalid"
 """Reserved by RFC 2606."""
 SILENCE = "no answer"

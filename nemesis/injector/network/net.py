@@ -37,13 +37,13 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
 from onethrone.nemesis.injector import TABLE
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
-from onethrone.nemesis.injector.network import connections, delay_line, lost_replies, packet_queues
+from onethrone.nemesis.injector.network import connections, delay_line, packet_queues
 from onethrone.nemesis.injector.network.addresses import mac_of
 
 Link = dict[str, Any]
@@ -225,6 +225,27 @@ class ClientIsolation(NamedTuple):
     spared_uid: int | None = None
 
 
+class LinkVerb:
+    """A plug-in's own way to drop outgoing packets. Its rules live in our table, so they are undone like any other."""
+
+    name: str
+    """The key in a request's link that asks for it."""
+    poll_s: float
+    """The seconds between two calls of `poll`."""
+
+    def set_declaration(self, fault_id: str) -> str:
+        """Returns the name and the type of the nftables set that the rules use, as `add set` takes them."""
+        raise NotImplementedError
+
+    def matches(self, fault_id: str, destination: str) -> list[str]:
+        """Returns the nft expressions for the packets to drop. `destination` matches the packets to one peer."""
+        raise NotImplementedError
+
+    def poll(self, firewall: NftFirewall, fault_id: str) -> int:
+        """Does what the firewall cannot, and returns how many more packets count as affected. Raises Refused."""
+        raise NotImplementedError
+
+
 class NetFault(NamedTuple):
     """What one network fault does on this host: it impairs links (by peer address), or isolates the whole host."""
 
@@ -234,11 +255,7 @@ class NetFault(NamedTuple):
     port: int = 0  # if set, only packets to or from this port
     clients: ClientIsolation | None = None
     line: delay_line.DelayLine | None = None  # if set, the packets to the links and to clients go through this line
-
-    @property
-    def loses_replies(self) -> bool:
-        """Whether replies on some of the links are lost (`nemesis.injector.network.lost_replies`)."""
-        return any(link.get(lost_replies.VERB) for link in self.links.values())
+    verb: LinkVerb | None = None  # if set, a plug-in adds rules for the links that name it
 
     def following(self, book: dict[str, str], is_routed: bool = False) -> NetFault:
         """Returns the fault with home addresses replaced by the current ones in the address `book`.
@@ -310,17 +327,6 @@ class NftFirewall:
     def _forget_closed_connections(self) -> dict[str, int]:
         """Makes the kernel drop closed TCP connections, except SSH's, and returns their counts."""
         return connections.forget_closed(spared_ports={path.port for path in self.control})
-
-    def reset_after_lost_replies(self, fault_id: str) -> int:
-        """Resets the connections that have lost a reply to this fault, and returns how many. Raises Refused."""
-        where = "%s %s %s" % (INET, TABLE, lost_replies.set_name(fault_id))
-        ports = lost_replies.parse_ports(self.nft.run("list set " + where))
-        if not ports:
-            return 0
-        peers = {ipaddress.ip_address(self.address_of(home)) for home in self.faults[fault_id].links}
-        aborted = connections.abort_between(peers, ports)
-        self.nft.run("delete element %s { %s }" % (where, ", ".join("%d . %d" % pair for pair in ports)))
-        return aborted
 
     def refresh(self) -> None:
         """Reinstalls the rules of the active faults, after the control paths or the address book have changed."""
@@ -407,9 +413,9 @@ class NftFirewall:
                 commands += ["add chain %s %s %s" % (table, chain, hook), "flush chain %s %s" % (table, chain)]
             commands += ["add counter %s c_%s" % (table, fault_id) for fault_id in self.faults]
             commands += [
-                "add set %s %s" % (table, lost_replies.set_declaration(fault_id))
+                "add set %s %s" % (table, fault.verb.set_declaration(fault_id))
                 for fault_id, fault in self.faults.items()
-                if family == INET and fault.loses_replies
+                if family == INET and fault.verb
             ]
             accepted = []
             for peer in sorted(set(self.control)):
@@ -483,7 +489,7 @@ def _rules(fault_id: str, fault: NetFault) -> list[NftRule]:
     if fault.line is not None:
         return _line_rules(fault_id, fault, fault.line)
     rules = []
-    for number, (chain, match, verb) in enumerate(_matches(fault) + _lost_reply_matches(fault_id, fault)):
+    for number, (chain, match, verb) in enumerate(_matches(fault) + _verb_matches(fault_id, fault)):
         comment = "%s %d %s" % (fault_id, number, verb)
         name, *arguments = verb.split()
         if name == "queue":
@@ -583,10 +589,12 @@ def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
     return matches
 
 
-def _lost_reply_matches(fault_id: str, fault: NetFault) -> list[tuple[str, str, str]]:
-    """Returns the chain, match expression and verb of each rule that loses replies."""
-    clients = [_destination_match(address) for address, link in fault.links.items() if link.get(lost_replies.VERB)]
-    return [("output", match, "lose") for client in clients for match in lost_replies.matches(fault_id, client)]
+def _verb_matches(fault_id: str, fault: NetFault) -> list[tuple[str, str, str]]:
+    """Returns the chain, match expression and verb of each rule that a plug-in adds."""
+    if fault.verb is None:
+        return []
+    peers = [_destination_match(address) for address, link in fault.links.items() if link.get(fault.verb.name)]
+    return [("output", match, "lose") for peer in peers for match in fault.verb.matches(fault_id, peer)]
 
 
 def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, str, str]]:
@@ -673,10 +681,10 @@ def _first_error(output: str) -> str:
     return next((line for line in output.splitlines() if "Error:" in line), output.strip())
 
 
-LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate", lost_replies.VERB, "drop_outgoing")
+LINK_VERBS = ("drop", "refuse", "loss_percent", "bytes_per_s", "duplicate", "drop_outgoing")
 
 
-def check_links(links: object) -> dict[str, Link]:
+def check_links(links: object, more_verbs: Collection[str] = ()) -> dict[str, Link]:
     """Validates and returns a request's `links`, with normalized addresses. Raises Refused, naming the problem."""
     if not isinstance(links, dict) or not links:
         raise Refused('"links" must be an object: address -> what happens to packets from it')
@@ -686,7 +694,11 @@ def check_links(links: object) -> dict[str, Link]:
             literal = str(ipaddress.ip_address(address))
         except ValueError:
             raise Refused("links: %r is not an IP address" % address) from None
-        if not isinstance(link, dict) or not link or set(link) - {"port", *LINK_VERBS, *packet_queues.VERBS}:
+        if (
+            not isinstance(link, dict)
+            or not link
+            or set(link) - {"port", *LINK_VERBS, *more_verbs, *packet_queues.VERBS}
+        ):
             raise Refused(
                 "links: %s: must contain one or more of %s" % (address, ", ".join(LINK_VERBS + packet_queues.VERBS))
             )

@@ -28,6 +28,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import socket
 import struct
 import sys
@@ -37,6 +38,8 @@ from typing import Any, NamedTuple, NoReturn
 
 ADDRESS, PORT = "127.0.0.11", 53
 """The address is that of Docker's resolver, which some images have in their configuration."""
+NAME = re.compile(r"(?=.{1,253}\Z)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
+"""Matches a valid host name."""
 PROBE_ADDRESS = "127.0.0.12"
 """The source address of the injector's own test lookups, which are not counted."""
 FOLDER = "/run/onethrone-dns"

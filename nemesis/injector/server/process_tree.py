@@ -36,7 +36,7 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Any, NoReturn
 
-from onethrone.nemesis.injector import container, linux
+from onethrone.nemesis.injector import linux, sandbox
 
 try:
     import ctypes
@@ -149,7 +149,7 @@ class ProcessTree:
             if process.identity == self.first:
                 return False
             if process.pid in marked:
-                return process == ancestry[0] or not container.is_in_container(ancestry[0].pid)
+                return process == ancestry[0] or not sandbox.is_in_container(ancestry[0].pid)
             if self.first is not None and ancestry[0].session == self.first.pid:
                 return False
         return False

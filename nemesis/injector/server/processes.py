@@ -23,8 +23,8 @@ The rules:
 8.  With `syncs`, a supervisor intercepts the server's disk syncs (`nemesis.injector.disk.syncs`). If the supervisor
     dies, the server is killed, since it could never sync again. Only a server with `restart_s` is then restarted, with
     a new supervisor. An exit that our seccomp filter may have caused is not blamed on the server.
-9.  With `container`, a stop signals only the container's process 1 (`nemesis.injector.container`). If we fail to start
-    a container, that is not blamed on the server.
+9.  A sandbox decides how its server is stopped (`nemesis.injector.sandbox`). If the sandbox itself fails to
+    start, that is not blamed on the server.
 10. The death of a serving child is reported (`nemesis.injector.server.children`), unless we are stopping the server.
 """
 
@@ -40,10 +40,10 @@ from typing import Any, Callable
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.clock import clocks
-from onethrone.nemesis.injector.container import ServerContainer
-from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.deadlines import DEADLINES, DEFAULT_STOP_S
 from onethrone.nemesis.injector.disk import state_files, syncs
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.sandbox import ServerSandbox
 from onethrone.nemesis.injector.server import exits, sockets
 from onethrone.nemesis.injector.server.children import Children
 from onethrone.nemesis.injector.server.health import Health
@@ -53,13 +53,6 @@ from onethrone.nemesis.injector.server.terminal import Terminal
 Operation = Generator[float, None, dict[str, Any]]
 """An operation in progress: yields seconds to wait, returns what was verified."""
 
-DEFAULT_STOP_S = 10.0
-"""Seconds between SIGTERM and SIGKILL."""
-CONTAINER_END_S = 3.0
-"""Seconds between SIGTERM and SIGKILL for a container at the end of a run.
-
-A container's process 1 ignores SIGTERM unless it has a handler.
-"""
 BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
 """A server is in a crash loop after BRIEF_LIVES starts in a row that each lasted less than BRIEF_LIFE_S."""
 RESTART_MAX_S = 15.0
@@ -77,10 +70,14 @@ PARENTS_S = 0.1
 class ServerProcess:
     """One server: how it is started, its process if there is one, and the faults that hold it."""
 
-    attached = False
-    """Whether somebody else runs it, so that it has to outlive the run (`nemesis.injector.server.attached`)."""
+    is_external = False
+    """Whether somebody else runs it, so that it has to outlive the run. Plug-ins add such servers as subclasses."""
+    watchdog_key = ""
+    """For an external server, the key under which the watchdog keeps its `watchdog_state` (`HostCode.restore`)."""
 
-    def __init__(self, folder: str, definition: dict[str, Any], notify: Callable[..., None]) -> None:
+    def __init__(
+        self, folder: str, definition: dict[str, Any], notify: Callable[..., None], sandbox: ServerSandbox | None = None
+    ) -> None:
         self.name: str = definition["name"]
         self.definition = definition
         self._run_folder = os.path.dirname(folder)
@@ -122,7 +119,7 @@ class ServerProcess:
         self.restarts_until = 0.0
         """The monotonic time until which the server is restarted after any unrequested exit."""
         self.health = Health(definition, notify) if definition.get("health") else None
-        self._container = ServerContainer(definition.get("container"))
+        self._sandbox = sandbox or ServerSandbox()
         mode = definition.get("clock")
         self.clock = clocks.FakeClock(mode, lambda why: notify("unsupported", kind="clock", why=why)) if mode else None
 
@@ -166,7 +163,7 @@ class ServerProcess:
         self._requested_stop = how
         escalated = False
         if how == "stop":
-            if not self._container.stop():
+            if not self._sandbox.stop():
                 self.tree.terminate(daemons=not self.definition.get("stops_its_daemons"))
             until = time.monotonic() + self._stop_s
             while self._is_alive() and self.proc == proc and time.monotonic() < until:
@@ -246,8 +243,8 @@ class ServerProcess:
         """Stops the server permanently ("stop" or "kill"), along with its helpers. This is not a fault."""
         self.should_run = False
         self.halted.clear()
-        if self.definition.get("container"):
-            stop_s = min(self._stop_s, DEADLINES.scaled(CONTAINER_END_S))
+        if self._sandbox.end_s is not None:
+            stop_s = min(self._stop_s, DEADLINES.scaled(self._sandbox.end_s))
             self.definition = {**self.definition, "stop_s": stop_s}
         try:
             verified = yield from self.kill(how)
@@ -259,6 +256,10 @@ class ServerProcess:
         if survivors:
             raise Refused(SURVIVED % survivors[0])
         return verified
+
+    def watchdog_state(self) -> dict[str, Any]:
+        """Returns what the watchdog needs to restore an external server."""
+        return {}
 
     def release(self) -> bool:
         """Kills the server and its helpers at once, because the injector exits. Returns False on failure."""
@@ -308,7 +309,7 @@ class ServerProcess:
         if proc is None or code is None:
             return
         # The first process has exited. Kill the others, and report the exit once they and their output are done.
-        if self.tree.signal(signal.SIGKILL) or self._container.has_output():
+        if self.tree.signal(signal.SIGKILL) or self._sandbox.has_output():
             return
         self._on_exit(proc, code, requested)
 
@@ -317,7 +318,7 @@ class ServerProcess:
 
         `code` is negative for a signal. `requested` is "kill" or "stop" if we ended the server, and "" otherwise.
         """
-        if failure := self._container.pop_failure():
+        if failure := self._sandbox.pop_failure():
             self._notify("container-failed", server=self.name, error=failure)
             requested = requested or "kill"
         if not requested and self._filter_is_to_blame():
@@ -396,8 +397,8 @@ class ServerProcess:
 
     @property
     def is_idle(self) -> bool:
-        """Whether this is a running service with no health check or container to poll."""
-        is_plain_service = bool(self.definition.get("service")) and not self.definition.get("container")
+        """Whether this is a running service with no health check or sandbox to poll."""
+        is_plain_service = bool(self.definition.get("service")) and not self._sandbox.needs_polling
         return is_plain_service and self.proc is not None and self.health is None
 
     def check_health(self) -> None:
@@ -515,7 +516,7 @@ class ServerProcess:
     def _halt(self, number: int) -> bool:
         """Sends SIGSTOP or SIGKILL (`number`) to every process of the server. Returns True if there was any."""
         if self.proc is not None:  # signal the group first: a triggered fault has no time to search the tree
-            for leader in filter(None, (self._container.init, self.proc)):
+            for leader in filter(None, (self._sandbox.init, self.proc)):
                 linux.signal_group(leader, number)
         return bool(self.tree.signal(number))
 

@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from onethrone.nemesis.injector import container, linux
+from onethrone.nemesis.injector import linux, sandbox
 from onethrone.nemesis.injector.errors import Refused
 
 
@@ -59,7 +59,7 @@ def _paths_of(pid: int, imports: bool) -> Iterator[str]:
     """
     folder = "/proc/%d/" % pid
     with contextlib.suppress(OSError):  # it has exited
-        yield from container.image_of(pid)
+        yield from sandbox.image_of(pid)
         yield from (line[line.index("/") :] for line in _read(folder + "maps").splitlines() if "/" in line)
         words = [part for word in _read(folder + "cmdline").split("\0") for part in word.split(":")]
         if imports and "python" in os.path.basename(os.readlink(folder + "exe")):

@@ -7,7 +7,7 @@ the write is stored twice. A failover loses such a reply only by chance, so this
 
 The targets are the clients' hosts. The fault acts on every member and proxy, but only on what they send to the targets.
 Replication, health checks and Onethrone's own clients are therefore not affected.
-`nemesis.injector.network.lost_replies` explains which replies are lost.
+`plugins.applications.injector.lost_replies` explains which replies are lost.
 
 Example: `FaultSpec("f1", "lose-replies", 5.0, 20.0, "application")`.
 """

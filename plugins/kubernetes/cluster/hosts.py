@@ -26,18 +26,18 @@ from dataclasses import replace
 from pathlib import Path
 
 from onethrone.harness import UsageError
+from onethrone.harness.hosts.injector_archive import injector_archive
 from onethrone.harness.hosts.provision.lab_files import generate_keys
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util.filesystem import files
-from onethrone.harness.util.formats import pyz
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.injector.pods import COMMAND, FOLDER
-from onethrone.nemesis.injector.pods.host_folders import LOGIN_SCRIPT, HostPod
 from onethrone.plugins.kubernetes.cluster import install, network, pods
 from onethrone.plugins.kubernetes.cluster.kubectl import KubectlFailed
 from onethrone.plugins.kubernetes.cluster.pods import Pod
+from onethrone.plugins.kubernetes.injector.pods import COMMAND, FOLDER
+from onethrone.plugins.kubernetes.injector.pods.host_folders import LOGIN_SCRIPT, HostPod
 from onethrone.plugins.kubernetes.plan.schema import API_SERVER, kubernetes_of
 
 RESTART_S = 60.0
@@ -174,7 +174,7 @@ class PodHosts:
         """Returns a tar archive with our code and the run's SSH key, for the privileged pods."""
         contents = {name: (self._folder / name).read_bytes() for name in ("key", "key.pub")}
         contents["login.sh"] = LOGIN_SCRIPT.encode()
-        contents["pods.pyz"] = pyz.build("onethrone.nemesis.injector", compiled=True)
+        contents["pods.pyz"] = injector_archive(["kubernetes"])
         buffer = io.BytesIO()
         with tarfile.open(fileobj=buffer, mode="w") as archive:
             for name, content in contents.items():

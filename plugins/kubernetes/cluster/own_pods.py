@@ -13,10 +13,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from onethrone.harness.plan.schema import Plan
-from onethrone.nemesis.injector.pods import COMMAND, FOLDER
 from onethrone.plugins.kubernetes.cluster import lifetime_on_host
 from onethrone.plugins.kubernetes.cluster.kubectl import Object
 from onethrone.plugins.kubernetes.cluster.pods import CLIENT_LABEL, CONTAINERS_FIELD
+from onethrone.plugins.kubernetes.injector.pods import COMMAND, FOLDER
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 
 RUN_LABEL = "onethrone.invalid/run"

@@ -16,7 +16,6 @@ from onethrone.harness.runs.platform import PlacedSystem
 from onethrone.harness.systems.interface import ClientSpec, Profile, ServerSpec, System
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.workloads.interface import SocketLike
-from onethrone.nemesis.injector.pods import COMMAND as POD_COMMAND
 from onethrone.plugins.attach.client_setup import prepare_clients
 from onethrone.plugins.attach.configuration import FoundCluster, read_cluster, resolve_on
 from onethrone.plugins.attach.finding import find_by, find_servers, with_scripts
@@ -24,6 +23,7 @@ from onethrone.plugins.attach.system import AttachedSystem, RunningServer
 from onethrone.plugins.kubernetes.cluster import coordinators, traits
 from onethrone.plugins.kubernetes.cluster.pods import dns_names
 from onethrone.plugins.kubernetes.cluster.startup import SelectedPods
+from onethrone.plugins.kubernetes.injector.pods import COMMAND as POD_COMMAND
 from onethrone.plugins.kubernetes.nemesis.pod_faults import UNSUPPORTED_ON_EXTERNAL, PodTraits
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.runs import leader_watch

@@ -1,7 +1,7 @@
 """Follows a host from a deleted pod to its replacement, whether a fault, an operator or an eviction deleted it.
 
 1.  The old pod's server exits, and the host becomes vacant (`plugins.kubernetes.runs.active_faults`).
-2.  Kubernetes creates a new pod, perhaps on another node. That node holds it back (`nemesis.injector.pods.holds`).
+2.  Kubernetes creates a new pod, perhaps on another node. It is held back (`plugins.kubernetes.injector.pods.holds`).
 3.  The host moves into the new pod, and gets a new injector. All hosts learn its new address.
 4.  The active faults are applied to the new pod. Only then may its first container start.
 

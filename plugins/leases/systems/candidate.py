@@ -13,7 +13,7 @@ from pathlib import Path
 
 from onethrone.extension import Parts
 from onethrone.harness.systems.interface import Command, Node, ServerSpec
-from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S
+from onethrone.nemesis.injector.deadlines import DEFAULT_STOP_S
 from onethrone.plugins.images.containers import Container
 from onethrone.plugins.leases.systems import candidate_on_host, work_reports, work_reports_on_host
 from onethrone.plugins.leases.systems.parts import Heartbeat

@@ -18,7 +18,7 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import QUICK_S, SLOWNESS_MAX, Remote
 from onethrone.harness.runs.cluster import connected
 from onethrone.harness.util.formats.pyz import build
-from onethrone.nemesis.injector.actions import STEP_DOWN_S
+from onethrone.nemesis.injector.deadlines import STEP_DOWN_S
 from tests.support.deadlines import stopped
 from tests.support.injectors import DIRECTORY, wait_for
 from tests.support.sshd import Sshd

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from onethrone.checker.history import Op
 from onethrone.harness import UsageError
+from onethrone.harness.hosts.injector_archive import check_actions
 from onethrone.harness.report.events.faults import fault_clause
 from onethrone.harness.report.faults import style
 from onethrone.harness.reproduce.shrink import passes
@@ -21,19 +22,11 @@ from onethrone.harness.reproduce.shrink.search import Case, Search
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.simulator.parameters import SimulationParameters, generate_parameters, simulated_fault_types
 from onethrone.harness.simulator.run import simulate
-from onethrone.nemesis.faults import (
-    FAULT_TYPES,
-    DeclarationError,
-    FaultSpec,
-    check,
-    check_actions,
-    default_fault_types,
-    resolve,
-)
+from onethrone.nemesis.faults import FAULT_TYPES, DeclarationError, FaultSpec, check, default_fault_types, resolve
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.targets import ClusterView
 from tests.support import reference
-from tests.support.documented_fault import FAULT_TYPE_SOURCE, checkout_with_the_fault_type, registered_fault_type
+from tests.support.documented_fault import FAULT_TYPE_SOURCE, package_with_the_fault_type, registered_fault_type
 from tests.support.generated_schedules import generate
 from tests.support.simulated import Ensemble
 
@@ -153,7 +146,7 @@ def test_a_missing_action_or_fault_model_is_named() -> None:
         with pytest.raises(
             DeclarationError, match="no-route: no injector action handles 'route'; available actions: net, "
         ):
-            check_actions()
+            check_actions(["routes"])
         with pytest.raises(DeclarationError, match="no-route: unknown fault model 'Rift'; choose from: Kill, "):
             simulate(7, servers=3, schedule=SCHEDULE)
 
@@ -178,12 +171,12 @@ def test_an_explanation_of_a_fault_type_that_this_program_does_not_know_says_wha
 @pytest.mark.long_journey
 @pytest.mark.lab
 @pytest.mark.slow
-def test_with_the_two_files_of_the_page_it_deposes_a_leader_on_hosts(tmp_path: Path) -> None:
+def test_with_the_plugin_of_the_page_it_deposes_a_leader_on_hosts(tmp_path: Path) -> None:
     (tmp_path / "partition.toml").write_text('[[fault]]\ntype = "no-route"\ntargets = "leader"\nuntil = "converged"\n')
     subprocess.run(
         [sys.executable, "-m", "onethrone", "run", "--hosts", "lab:3", "--schedule", "partition.toml"],
         cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(checkout_with_the_fault_type(tmp_path / "checkout"))},
+        env=os.environ | {"PYTHONPATH": str(package_with_the_fault_type(tmp_path / "checkout"))},
         check=True,
         timeout=100,
     )

@@ -10,6 +10,7 @@ import pytest
 from onethrone.nemesis.injector import watchdog
 from onethrone.nemesis.injector.actions import ACTIONS, Action, PauseAction
 from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.host_code import HostCode
 from onethrone.nemesis.injector.operations import HostOperations
 
 
@@ -17,7 +18,7 @@ def test_an_incomplete_action_is_refused_and_so_is_a_second_one_for_a_request() 
     with pytest.raises(TypeError, match="the action Idle does not define do, apply, undo"):
         type("Idle", (Action,), {})
     with pytest.raises(TypeError, match="PauseAction and Nap both handle 'pause'"):
-        type("Nap", (PauseAction,), {"do": "pause"})
+        HostCode(actions=(type("Nap", (PauseAction,), {"do": "pause"}),)).all_actions()
     assert ACTIONS["pause"] is PauseAction
 
 

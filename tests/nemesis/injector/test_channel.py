@@ -39,7 +39,7 @@ def test_a_request_that_is_sent_twice_is_done_once_and_answered_alike(one: Ensem
 
 
 def cut_channel(hosts: Ensemble) -> None:
-    hosts.sh("n1", "pkill -9 -f '[i]njector.pyz attach' || true")
+    hosts.sh("n1", "pkill -9 -f '[i]njector.pyz relay' || true")
 
 
 def test_streams_go_on_where_they_were_when_channels_break_with_nothing_lost_and_nothing_twice(one: Ensemble) -> None:
@@ -97,7 +97,7 @@ def test_a_silent_channel_is_kept_if_it_answers_by_the_time_that_there_is_a_new_
     injector = one.injectors["n1"]
     remote = injector._remote
     channel, connect, woken = injector._process, remote._connect, threading.Event()
-    relay = "$(pgrep -f '[i]njector.pyz attach')"
+    relay = "$(pgrep -f '[i]njector.pyz relay')"
 
     def wake_and_connect(deadline: Deadline) -> SshConnection:
         one.sh("n1", f"kill -CONT {relay} || true")
@@ -184,7 +184,7 @@ def test_a_host_reports_that_its_server_waits_for_a_cpu() -> None:
 def test_an_event_before_the_controller_greets_comes_after_the_greeting_in_its_order() -> None:
     with ensemble(1) as hosts:
         hosts.injectors["n1"].close()  # or it would take the channel back
-        process = hosts.remotes["n1"].spawn(f"exec python3 {DIRECTORY}/onethrone-injector.pyz attach --dir {DIRECTORY}")
+        process = hosts.remotes["n1"].spawn(f"exec python3 {DIRECTORY}/onethrone-injector.pyz relay --dir {DIRECTORY}")
 
         def exchange(number: int, do: str, **fields: Any) -> list[dict[str, Any]]:
             """The events that come before the answer."""

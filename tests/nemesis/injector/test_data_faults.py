@@ -258,7 +258,7 @@ def test_only_a_directory_below_the_runs_folder_is_changed(injector: Injector, t
 
 def test_an_attached_server_is_refused(injector: Injector) -> None:
     injector.start()
-    injector.host.servers["server"].attached = True
+    injector.host.servers["server"].is_external = True
     with pytest.raises(Refused, match="attached server"):
         injector.change("wipe")
 

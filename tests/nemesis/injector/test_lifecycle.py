@@ -71,9 +71,9 @@ def test_when_the_controller_comes_back_too_late_it_learns_what_was_healed() -> 
         tormented(hosts)
         # The relay is stopped and each new one hangs, as on a host that swaps: nothing ends, and all is silent.
         hosts.sh("n1", f"mv {archive} {archive}.kept && echo 'import time; time.sleep(600)' > {archive}")
-        hosts.sh("n1", "kill -STOP $(pgrep -f '[i]njector.pyz attach')")
+        hosts.sh("n1", "kill -STOP $(pgrep -f '[i]njector.pyz relay')")
         wait_for(lambda: hosts.table("n1") == "", "the host heals itself")
-        hosts.sh("n1", f"mv {archive}.kept {archive}; pkill -9 -f '[i]njector.pyz attach' || true")
+        hosts.sh("n1", f"mv {archive}.kept {archive}; pkill -9 -f '[i]njector.pyz relay' || true")
         wait_for(lambda: hosts.seen.named("n1", "healed"), "the event that the host healed itself")
         assert hosts.seen.named("n1", "healed")[0]["faults"] == ["f1", "f2", "f3", "f4", "f5", "f6"]
         assert hosts.ask("n1", "status")["faults"] == []
@@ -211,10 +211,10 @@ def test_healing_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_t
         hosts.ask("n1", "pause", fault="f2")
         with without_nft(hosts):
             hosts.sh("n1", f"mv {archive} {archive}.kept && echo 'import time; time.sleep(600)' > {archive}")
-            hosts.sh("n1", "kill -STOP $(pgrep -f '[i]njector.pyz attach')")
+            hosts.sh("n1", "kill -STOP $(pgrep -f '[i]njector.pyz relay')")
             wait_for(lambda: hosts.state("n1", pid) in RUNNING, "the server goes on")
         wait_for(lambda: hosts.table("n1") == "", "the partition is undone")
-        hosts.sh("n1", f"mv {archive}.kept {archive}; pkill -9 -f '[i]njector.pyz attach' || true")
+        hosts.sh("n1", f"mv {archive}.kept {archive}; pkill -9 -f '[i]njector.pyz relay' || true")
         wait_for(lambda: len(hosts.seen.named("n1", "healed")) == 2, "both are reported")
         assert [event["faults"] for event in hosts.seen.named("n1", "healed")] == [["f2"], ["f1"]]
 
@@ -239,7 +239,7 @@ def test_garbage_is_answered_and_survived() -> None:
 
 
 def survive_garbage(hosts: Ensemble) -> None:
-    process = hosts.remotes["n1"].spawn(f"exec python3 {DIRECTORY}/onethrone-injector.pyz attach --dir {DIRECTORY}")
+    process = hosts.remotes["n1"].spawn(f"exec python3 {DIRECTORY}/onethrone-injector.pyz relay --dir {DIRECTORY}")
 
     def answered() -> dict[str, Any]:
         while True:
@@ -252,7 +252,7 @@ def survive_garbage(hosts: Ensemble) -> None:
         (b"[1, 2]", "this line is not a JSON object"),
         (b'{"do": "ping"}', "a request needs an integer id"),
         (b'{"id": "x", "do": "ping"}', "a request needs an integer id"),
-        (b'{"id": 1, "do": "dance"}', "unknown request 'dance'; valid requests: start, define, attach, "),
+        (b'{"id": 1, "do": "dance"}', "unknown request 'dance'; valid requests: start, define, stop, "),
         (b'{"id": 2, "do": "net"}', "fault: None is not a valid id"),
         (b'{"id": 3, "do": "ping", "at": 99999999999999999}', "the limit is 1 s"),
         (b'{"id": 4, "do": ["ping"]}', 'a request needs a string in "do"'),
@@ -303,7 +303,7 @@ def test_two_injectors_cannot_hold_one_host_and_a_second_of_the_same_folder_is_t
         ("serve --dir /proc/nowhere", "--dir: /proc/nowhere: No such file"),
         ("serve --dir /run/x --heal-after 0", "--heal-after: 0 is not between 0.2"),
         (f"serve --dir /run/{'x' * 120}", "too long for a Unix socket"),
-        ("attach --dir /run/none", "cannot connect to the injector at /run/none/socket"),
+        ("relay --dir /run/none", "cannot connect to the injector at /run/none/socket"),
     ],
 )
 def test_wrong_usage_is_one_clear_line(one: Ensemble, arguments: str, says: str) -> None:

@@ -184,7 +184,7 @@ def test_a_server_runs_on_where_the_power_was_not_cut_since_its_last_words_did_n
         cluster = ConnectedHosts(lab.remotes, lab.addresses, {}, {}, PowerCommand((str(script),)))
         whole = PowerFaults(cluster, lab.injectors, 30, lambda _: None, lambda *_: None)
         monkeypatch.setattr(power_faults, "DRAIN_DEADLINE_S", 0.0)
-        relay = lab.sh("n1", "pgrep -f '[i]njector.pyz attach'")
+        relay = lab.sh("n1", "pgrep -f '[i]njector.pyz relay'")
         lab.sh("n1", f"kill -STOP {relay}")  # else an answer may come before a starved controller looks for it
         cut = whole.send_all({"n1": Request(do=POWER_OFF, fault="f1")})["n1"]
         lab.sh("n1", f"kill -CONT {relay} || true")  # a relay that is silent for long is replaced

@@ -16,6 +16,7 @@ from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.scheduling.driver_rules import StopRules
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.util.terminal.progress import Progress
@@ -73,7 +74,15 @@ def drive(
     monitor, addresses = ClusterMonitor(run, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
     failures = FailureWatch(run, lambda: True, recovery_s=0.1)
     driver = NemesisDriver(
-        schedule, send_all, addresses, run, monitor, progress, arm, watch=run.watch, failures=failures, end_by=end_by
+        schedule,
+        send_all,
+        addresses,
+        run,
+        monitor,
+        progress,
+        arm,
+        watch=run.watch,
+        stops=StopRules(failures=failures, end_by=end_by),
     )
     with progress.working("running the schedule", usually_s=10 * 3600) as work:
         driver.run()

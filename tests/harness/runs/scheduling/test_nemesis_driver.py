@@ -21,6 +21,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.phases.faults import _show_time_left
+from onethrone.harness.runs.scheduling.driver_rules import WaitRules
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, Request, When
@@ -146,7 +147,9 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
     began = time.monotonic_ns() - record.origin_ns
     settled.start()
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
-    NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, monitor, progress, settle_s=10).run()
+    NemesisDriver(
+        schedule, lambda o, _: yes(o), addresses, record, monitor, progress, waits=WaitRules(settle_s=10)
+    ).run()
     settled.join()
     record.close()
     first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
@@ -165,7 +168,7 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.LONG_WAIT_MIN_S", 0.0)
-    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.APPLICATION_NOTICE_S", 0.0)
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.nemesis_driver.CLIENT_NOTICE_S", 0.0)
 
     class SlowCluster:
         outcomes = iter(["", "", "", "converged"])
@@ -195,7 +198,14 @@ def test_a_wait_that_is_much_longer_than_an_election_is_named(
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
     watch: Any = SlowCluster()
     NemesisDriver(
-        schedule, lambda o, _: yes(o), addresses, record, monitor, progress, watch=watch, detect_s=detect_s
+        schedule,
+        lambda o, _: yes(o),
+        addresses,
+        record,
+        monitor,
+        progress,
+        watch=watch,
+        waits=WaitRules(detect_s=detect_s),
     ).run()
     record.close()
     printed = capsys.readouterr().err
@@ -377,9 +387,15 @@ class Servers:
         )
         addresses, progress = dict.fromkeys(HOSTS, ("127.0.0.1",)), Progress(quiet=True)
         NemesisDriver(
-            schedule, self.send_all, addresses, self.record, self.monitor, progress,
-            limits=Limits(max_down=1), detect_s=detect_s, rejoin_s=rejoin_s,
-        ).run()  # fmt: skip
+            schedule,
+            self.send_all,
+            addresses,
+            self.record,
+            self.monitor,
+            progress,
+            limits=Limits(max_down=1),
+            waits=WaitRules(detect_s=detect_s, rejoin_s=rejoin_s),
+        ).run()
         self.record.close()
         return [op for op in read(self.record.path) if op.process == "nemesis"]
 
@@ -505,7 +521,7 @@ def test_a_slow_pod_does_not_cost_a_default_run_its_last_scenario(
     schedule = replace(Schedule.fault_phase_only(faults, servers=3, end_s=0.1), limit_s=600)
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
-    options: dict[str, Any] = {"watch": watch, "fills_time_limit": fills_time_limit}
+    options: dict[str, Any] = {"watch": watch, "waits": WaitRules(fills_time_limit=fills_time_limit)}
     driver = NemesisDriver(schedule, lambda orders, _: yes(orders), addresses, record, monitor, progress, **options)
     driver.run()
     record.close()

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from onethrone.extension import installed
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, ensemble, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -117,7 +118,14 @@ def test_the_kernel_of_a_killed_server_closes_its_connections(two: Ensemble) -> 
     [
         pytest.param(7001, "kill", False, id="host-kill"),
         pytest.param(7002, "power-off", False, id="power-cut"),
-        pytest.param(7003, "kill", True, id="attached"),  # last, because an attached server outlives its test
+        # Last, because an attached server outlives its test.
+        pytest.param(
+            7003,
+            "kill",
+            True,
+            id="attached",
+            marks=pytest.mark.skipif("attach" not in installed(), reason="needs the plug-in"),
+        ),
     ],
 )
 def test_peers_of_a_dead_host_hear_nothing_until_they_send(two: Ensemble, port: int, do: str, attached: bool) -> None:

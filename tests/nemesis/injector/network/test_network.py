@@ -348,8 +348,8 @@ def test_the_control_path_is_never_blocked(three: Ensemble) -> None:
     listening = three.remotes["n1"].spawn(["python3", "-u", "-c", server + "print('up')\ninput()"])
     assert listening.read_line(DEADLINE_S) == b"up"
     # As sshd of a host that is reached over its network would say it: the controller is n2, the port is 22.
-    attach = "SSH_CONNECTION='10.42.0.2 40000 10.42.0.1 22' python3 onethrone-injector.pyz attach --dir ."
-    three.sh("n1", f"cd /run/onethrone && (echo; sleep 0.5) | {attach} || true")
+    relay = "SSH_CONNECTION='10.42.0.2 40000 10.42.0.1 22' python3 onethrone-injector.pyz relay --dir ."
+    three.sh("n1", f"cd /run/onethrone && (echo; sleep 0.5) | {relay} || true")
     connect = "import socket; socket.create_connection(('10.42.0.1', %d), timeout=3); print('connected')"
 
     def through() -> list[bool]:
@@ -382,8 +382,8 @@ def test_an_ipv6_controller_finds_an_isolated_host_again_when_its_neighbours_are
         server = "import socket; s = socket.create_server(('::', 22), family=socket.AF_INET6); print('up'); input()"
         listening = hosts.remotes["n1"].spawn(["python3", "-u", "-c", server])
         assert listening.read_line(DEADLINE_S) == b"up"
-        attach = "SSH_CONNECTION='fd42::2 40000 fd42::1 22' python3 onethrone-injector.pyz attach --dir ."
-        hosts.sh("n1", f"cd /run/onethrone && (echo; sleep 0.5) | {attach} || true")
+        relay = "SSH_CONNECTION='fd42::2 40000 fd42::1 22' python3 onethrone-injector.pyz relay --dir ."
+        hosts.sh("n1", f"cd /run/onethrone && (echo; sleep 0.5) | {relay} || true")
         hosts.start("n1", "import time; time.sleep(600)")
         hosts.ask("n1", "kill", fault="f1", isolate=True)
         for host in hosts.lab.hosts:

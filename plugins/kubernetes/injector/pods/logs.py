@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from onethrone.nemesis.injector.pods import POD_LOGS
+from onethrone.plugins.kubernetes.injector.pods import POD_LOGS
 
 POLL_S = 0.02
 RECENT_BYTES = 2 << 20

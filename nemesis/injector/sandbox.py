@@ -1,70 +1,39 @@
-"""The injector's view of a server's container, which `plugins.images.container_on_host` starts and describes.
-
-The key `container` of a server's definition is the container's folder. The launcher keeps `status.json` there:
-
-    {"relay": [pid, started], "init": [pid, started], "stop_signal": 15}        or {"failed": "why"}
-
-`relay` copies the container's output to the log, and `init` is the container's process 1.
-"""
+"""What the injector must know about a server that runs in its own namespaces, with its own root file system."""
 
 from __future__ import annotations
 
-import contextlib
-import json
 import os
 import re
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.errors import Refused
 
 
-class ServerContainer:
-    """A server's container, whose status file is in `folder`.
+class ServerSandbox:
+    """Whatever a plug-in has put around a server's processes. These defaults are for a server without a sandbox."""
 
-    For a server without a container, `folder` is None and the methods do nothing.
-    """
-
-    def __init__(self, folder: str | None) -> None:
-        self._path = folder and os.path.join(folder, "status.json")
-
-    def _status(self) -> dict[str, Any]:
-        """Returns the content of `status.json`, or {} if it is missing or unreadable."""
-        with contextlib.suppress(OSError, ValueError):
-            if self._path:
-                with open(self._path, encoding="utf-8") as file:
-                    return dict(json.load(file))
-        return {}
-
-    def _living(self, role: str) -> linux.Identity | None:
-        """Returns the container's "init" or "relay" process, or None if that process is not running."""
-        process = linux.Identity(*self._status().get(role, (0, 0)))
-        return process if linux.alive(process) else None
+    end_s: float | None = None
+    """If set, the seconds between SIGTERM and SIGKILL at the end of a run."""
+    needs_polling = False
+    """Whether the injector has to poll even a supporting service without a health check."""
 
     @property
     def init(self) -> linux.Identity | None:
-        """The container's process 1, which leads a process group, or None if it is not running."""
-        return self._living("init")
+        """The sandbox's process 1, which leads a process group, or None if it is not running."""
+        return None
 
     def stop(self) -> bool:
-        """Sends process 1 its stop signal, as Docker does. Returns False if there is no such process."""
-        if init := self.init:
-            linux.send(init, self._status().get("stop_signal", 0))
-        return init is not None
+        """Asks the server to stop gracefully. Returns False to have the injector signal its processes instead."""
+        return False
 
     def has_output(self) -> bool:
-        """Returns True if the relay may still be copying output to the log.
-
-        Call this once the server's processes are gone.
-        """
-        return self._living("relay") is not None
+        """Returns True if output may still be on its way to the log, after the server's processes are gone."""
+        return False
 
     def pop_failure(self) -> str | None:
-        """Returns why the container failed to start and deletes that record, or None if it did not fail."""
-        failure = str(self._status().get("failed", ""))
-        if failure and self._path:
-            os.unlink(self._path)
-        return failure or None
+        """Returns why the sandbox itself failed to start and forgets that, or None if it did not fail."""
+        return None
 
 
 class Layers(NamedTuple):

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.pods import NODE_ROOT
+from onethrone.plugins.kubernetes.injector.pods import NODE_ROOT
 
 STATE_FOLDERS = ("run/containerd", "run/k3s/containerd")
 _BUNDLES = "io.containerd.runtime.v2.task/k8s.io"

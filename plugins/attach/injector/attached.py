@@ -33,10 +33,12 @@ from collections.abc import Generator
 from typing import Any, Callable
 
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.deadlines import DEADLINES, DEFAULT_STOP_S
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.host_code import HostCode
 from onethrone.nemesis.injector.server.process_tree import ProcessTree
-from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S, SURVIVED, Operation, ServerProcess, resume_tree
+from onethrone.nemesis.injector.server.processes import SURVIVED, Operation, ServerProcess, resume_tree
 from onethrone.nemesis.injector.triggers import Later
 
 POLL_S = 0.05
@@ -58,7 +60,10 @@ Task = Generator[float, None, Any]
 class AttachedServer(ServerProcess):
     """A server that somebody else runs, controlled through its `find`, `start` and `hold` commands."""
 
-    attached = True
+    is_external = True
+    watchdog_key = "attached"
+    needs_start_command = True
+    """Whether it stays down after a kill unless we start it."""
     find_period_s = FIND_S
 
     def __init__(
@@ -123,7 +128,7 @@ class AttachedServer(ServerProcess):
         server.
         """
         proc, hold = self.proc, self.definition["hold"]
-        if not (self.definition["start"] or self.definition.get("in_pod")):
+        if self.needs_start_command and not self.definition["start"]:
             raise Refused("%s was not killed, because there is no command to restart it" % self.definition["what"])
         self._requested_stop, self._starting = how, False
         if proc is not None:
@@ -371,3 +376,16 @@ def _run_command(
             return 124, "`%s` timed out after %g s" % (" ".join(command), deadline_s)
         output.seek(0)
         return process.returncode, output.read(OUTPUT_BYTES).decode("utf-8", "replace").strip()
+
+
+def attach(host: Host, request: dict[str, Any], server_class: type[AttachedServer] = AttachedServer) -> Operation:
+    """Handles `attach`: finds the request's `server`, monitors it, and returns its pid."""
+    definition = check_attached(request.get("server"))
+    server = server_class(host.folder, definition, host.notify, host.later, host.update_watchdog)
+    verified = yield from server.watch()
+    host.servers[server.name] = server
+    host.update_watchdog()
+    return verified
+
+
+HOST_CODE = HostCode(requests={"attach": attach}, restore={AttachedServer.watchdog_key: restore})

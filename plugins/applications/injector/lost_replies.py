@@ -23,8 +23,14 @@ The rules:
 
 from __future__ import annotations
 
+import ipaddress
 import itertools
 import re
+
+from onethrone.nemesis.injector import TABLE
+from onethrone.nemesis.injector.host_code import HostCode
+from onethrone.nemesis.injector.network import connections
+from onethrone.nemesis.injector.network.net import INET, LinkVerb, NftFirewall
 
 VERB = "lose_replies"
 """The key in a request's link that asks for this fault."""
@@ -41,22 +47,6 @@ def set_name(fault_id: str) -> str:
     return "lost_" + fault_id
 
 
-def set_declaration(fault_id: str) -> str:
-    """Returns the name and the type of the fault's set, as `add set` takes them."""
-    return "%s { type inet_service . inet_service; flags dynamic; size 4096; }" % set_name(fault_id)
-
-
-def matches(fault_id: str, destination: str) -> list[str]:
-    """Returns the nft expressions for the replies to drop. `destination` matches the packets to one client."""
-    *positions, period = itertools.accumulate(GAPS, initial=0)
-    is_due = "numgen inc mod %d { %s }" % (period, ", ".join(map(str, positions)))
-    replies = "%s tcp flags & (psh | rst) == psh" % destination
-    return [
-        "%s %s @%s" % (replies, _PORTS, set_name(fault_id)),
-        "%s %s add @%s { %s }" % (replies, is_due, set_name(fault_id), _PORTS),
-    ]
-
-
 def parse_ports(listing: str) -> set[tuple[int, int]]:
     """Returns the local and the remote port of each connection in nft's listing of a set.
 
@@ -64,3 +54,38 @@ def parse_ports(listing: str) -> set[tuple[int, int]]:
     [(5432, 40112), (5432, 40118)]
     """
     return {(int(local), int(remote)) for local, remote in re.findall(r"(\d+) \. (\d+)", listing)}
+
+
+class LostReplies(LinkVerb):
+    """Counts a dropped reply only once its connection was reset, because otherwise TCP sends it again."""
+
+    name = VERB
+    poll_s = POLL_S
+
+    def set_declaration(self, fault_id: str) -> str:
+        """Returns the name and the type of the fault's set, as `add set` takes them."""
+        return "%s { type inet_service . inet_service; flags dynamic; size 4096; }" % set_name(fault_id)
+
+    def matches(self, fault_id: str, destination: str) -> list[str]:
+        """Returns the nft expressions for the replies to drop. `destination` matches the packets to one client."""
+        *positions, period = itertools.accumulate(GAPS, initial=0)
+        is_due = "numgen inc mod %d { %s }" % (period, ", ".join(map(str, positions)))
+        replies = "%s tcp flags & (psh | rst) == psh" % destination
+        return [
+            "%s %s @%s" % (replies, _PORTS, set_name(fault_id)),
+            "%s %s add @%s { %s }" % (replies, is_due, set_name(fault_id), _PORTS),
+        ]
+
+    def poll(self, firewall: NftFirewall, fault_id: str) -> int:
+        """Resets the connections that have lost a reply to this fault, and returns how many. Raises Refused."""
+        where = "%s %s %s" % (INET, TABLE, set_name(fault_id))
+        ports = parse_ports(firewall.nft.run("list set " + where))
+        if not ports:
+            return 0
+        peers = {ipaddress.ip_address(firewall.address_of(home)) for home in firewall.faults[fault_id].links}
+        aborted = connections.abort_between(peers, ports)
+        firewall.nft.run("delete element %s { %s }" % (where, ", ".join("%d . %d" % pair for pair in ports)))
+        return aborted
+
+
+HOST_CODE = HostCode(link_verbs={VERB: LostReplies()})

@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import Callable
 
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pods import containers, holds, host_folders, logs
-from onethrone.nemesis.injector.pods.host_folders import HostPod
+from onethrone.plugins.kubernetes.injector.pods import containers, holds, host_folders, logs
+from onethrone.plugins.kubernetes.injector.pods.host_folders import HostPod
 
 AWAIT_S = 5.0
 HEAL_S = 30.0

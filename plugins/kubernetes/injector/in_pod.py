@@ -1,6 +1,6 @@
 """A server in a Kubernetes pod: an attached server that only the kubelet can start.
 
-A fault keeps the server down by holding the kubelet back (`nemesis.injector.pods.holds`). The end of the fault only
+A fault keeps the server down by holding the kubelet back (`pods.holds`). The end of the fault only
 releases that hold. The kubelet may then back off for minutes, so the event `container-started` says when the server
 really runs again.
 
@@ -19,12 +19,16 @@ from collections.abc import Generator
 from typing import Any
 
 from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.deadlines import DEFAULT_STOP_S
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pods import containers, holds, logs
-from onethrone.nemesis.injector.pods.host_folders import HostPod
-from onethrone.nemesis.injector.server.attached import POLL_S, AttachedServer, Task
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.host_code import HostCode
+from onethrone.nemesis.injector.network.addresses import check_book
 from onethrone.nemesis.injector.server.process_tree import ProcessTree
-from onethrone.nemesis.injector.server.processes import DEFAULT_STOP_S, Operation
+from onethrone.nemesis.injector.server.processes import Operation
+from onethrone.plugins.attach.injector.attached import POLL_S, AttachedServer, Task, attach, check_attached
+from onethrone.plugins.kubernetes.injector.pods import containers, holds, logs
+from onethrone.plugins.kubernetes.injector.pods.host_folders import HostPod
 
 HOLD_S, RENEW_S = 15.0, 1.0
 """For how many seconds a hold outlasts this injector, and how often it is renewed."""
@@ -35,6 +39,7 @@ START_S = 3.0
 class PodServer(AttachedServer):
     """The container that runs the server, in the pod behind this host."""
 
+    needs_start_command = False
     find_period_s = 0.0
     _is_retired = False
 
@@ -128,3 +133,46 @@ class PodServer(AttachedServer):
             self.proc, self.tree, self._requested_stop = proc, ProcessTree(proc), ""
             self.starts += 1
         return self.proc is not None
+
+
+def _attach(host: Host, request: dict[str, Any]) -> Operation:
+    """Handles `attach` in place of the attach plug-in, because the server may be in a pod."""
+    is_in_pod = check_attached(request.get("server")).get("in_pod")
+    return (yield from attach(host, request, PodServer if is_in_pod else AttachedServer))
+
+
+def _pod_server(host: Host, request: dict[str, Any]) -> PodServer:
+    """Returns the server of a request that is only valid for pods. Raises Refused."""
+    server = host.server(request)
+    if not isinstance(server, PodServer):
+        raise Refused("the server is not in a Kubernetes pod")
+    return server
+
+
+def _expect_deletion(host: Host, request: dict[str, Any]) -> Operation:
+    """Handles `expect-deletion`: notes whether a fault is about to delete the server's pod."""
+    yield from ()
+    _pod_server(host, request).expect_deletion(bool(request.get("expected")))
+    return {}
+
+
+def _retire(host: Host, request: dict[str, Any]) -> Operation:
+    """Handles `retire`: returns whether the server of a deleted pod is `gone`. If so, it removes our queues."""
+    verified = yield from _pod_server(host, request).retire()
+    if verified["gone"]:
+        with contextlib.suppress(Refused):  # the network device may already have vanished with the pod
+            host.queues.heal()
+    return verified
+
+
+def _follow(host: Host, request: dict[str, Any]) -> Operation:
+    """Handles `follow`: switches the network faults to the current addresses in `book`."""
+    yield from ()
+    host.rules.is_routed = True
+    host.rules.follow(check_book(request.get("book")))
+    return {}
+
+
+HOST_CODE = HostCode(
+    requests={"attach": _attach, "expect-deletion": _expect_deletion, "retire": _retire, "follow": _follow}
+)

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pods import FOLDER, containers, holds
+from onethrone.plugins.kubernetes.injector.pods import FOLDER, containers, holds
 
 OWN_FOLDERS = ("run", "tmp", "var/tmp", "var/lib/onethrone")
 OWN_FILES = ("etc/hosts", "etc/resolv.conf")

@@ -25,7 +25,7 @@ import time
 from pathlib import Path
 from typing import NoReturn
 
-from onethrone.nemesis.injector.pods import FOLDER, NODE_ROOT, POD_LOGS
+from onethrone.plugins.kubernetes.injector.pods import FOLDER, NODE_ROOT, POD_LOGS
 
 HOLDS = Path(FOLDER, "holds")
 """Has a file for each held pod, whose modification time says when the hold expires."""

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.injector import watchdog
+from onethrone.nemesis.injector import host_code, watchdog
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
@@ -26,6 +26,7 @@ from onethrone.nemesis.injector.network import resolver
 from onethrone.nemesis.injector.network.dns_control import DnsControl
 from onethrone.nemesis.injector.operations import HostOperations
 from onethrone.nemesis.injector.server.processes import Operation
+from onethrone.plugins.attach.injector import attached
 from tests.support.injectors import wait_for
 
 # Like Patroni: a supervisor with one child.
@@ -44,6 +45,11 @@ sys.stdin.read()
 """
 LETS_ANYBODY_TRACE = "import ctypes; ctypes.CDLL(None).prctl(0x59616D61, ctypes.c_long(-1))\n"
 """PR_SET_PTRACER_ANY, for an ordinary user on a kernel with Yama."""
+
+
+@pytest.fixture(autouse=True)
+def host_code_of_attach(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(host_code, "in_archive", lambda: attached.HOST_CODE)
 
 
 class Injector:
@@ -90,7 +96,7 @@ class Injector:
             os.killpg(self.server, signal.SIGKILL)
         self._process.wait()
         for server in self.host.servers.values():
-            if not server.attached:
+            if not server.is_external:
                 server.release()
         for descriptor in (self.host.state_files.fd, self.host.triggers.fd):
             if descriptor >= 0:
@@ -210,3 +216,13 @@ def test_no_undo_of_a_dns_fault_succeeds_while_the_resolver_is_silent(
         for operation in (names.set_records(records), names.begin("f1", fault), names.undo("f1"), names.undo("f1")):
             with pytest.raises(Refused, match="is not responding"):
                 list(map(time.sleep, operation))
+
+
+def test_an_injector_without_the_plugin_does_not_forget_a_paused_server(
+    injector: Injector, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    injector.ask("pause", fault="f1")
+    assert injector.watchdog_state.keys() - set(watchdog._OWN_KEYS) == {"attached"}
+    monkeypatch.setattr(host_code, "in_archive", host_code.HostCode)
+    [problem] = watchdog.heal({"attached": injector.watchdog_state["attached"]}, 0.0)
+    assert "onethrone heal" in problem

@@ -9,5 +9,12 @@ POD_LOGS = NODE_ROOT + "/var/log/pods"
 """The kubelet keeps a folder here for each pod. Its name, NAMESPACE_NAME_UID, is what this package calls a pod ID."""
 FOLDER = "/onethrone"
 """The folder in the privileged pod with this code, the SSH keys, and the files of each host."""
-COMMAND = ("env", "PYTHONPATH=%s/pods.pyz" % FOLDER, "python3", "-S", "-m", "onethrone.nemesis.injector.pods")
+COMMAND = (
+    "env",
+    "PYTHONPATH=%s/pods.pyz" % FOLDER,
+    "python3",
+    "-S",
+    "-m",
+    "onethrone.plugins.kubernetes.injector.pods",
+)
 """The command that runs this package (see `__main__`)."""

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from onethrone.nemesis.injector.pods import logs
+from onethrone.plugins.kubernetes.injector.pods import logs
 
 PREFIX = "2027-01-01T17:40:37.123456789Z stderr"
 
