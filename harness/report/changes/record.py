@@ -53,75 +53,47 @@ Cause = Literal[
 
 
 class CauseWords(NamedTuple):
-    """The wording of one cause. A template is empty if that kind of history never has the cause."""
+    """The wording of one cause. `in_run` is empty if only logs can show the cause."""
 
     label: str
     """A short name for a heading or a count."""
     in_run: str = ""
     """The clause for a run, about the `old` leader. Verb fields such as `was` and `hit` set the tense."""
-    in_logs: str = ""
-    """The clause for imported logs. `witness` is the server that logged the evidence about its `peer`."""
 
 
 CAUSES: dict[Cause, CauseWords] = {
-    "start": CauseWords("start", in_logs="the servers were starting"),
+    "start": CauseWords("start"),
     "killed": CauseWords("killed", "{old} {was} killed"),
-    "stopped": CauseWords("stopped", "{old} {was} stopped", "{old} was shut down"),
-    "crashed": CauseWords(
-        "crashed",
-        "{old} {crashed}, although no fault {had} killed it",
-        "{old} crashed or was killed: the next entry in its log is a restart",
-    ),
-    "paused": CauseWords("paused", "{old} {hit} paused", "{old} stalled{stall}"),
-    "disk-slow": CauseWords("slow disk", in_logs="{witness} was blocked on disk I/O{stall}"),
-    "disk-full": CauseWords("full disk", in_logs="{witness} could not write: its disk was full"),
-    "disk-failed": CauseWords("failing disk", in_logs="{witness}'s disk failed"),
-    "bad-certificate": CauseWords("bad certificate", in_logs="{witness} logged that a certificate was rejected"),
-    "failed": CauseWords("error", in_logs="{witness} failed with an error"),
-    "transferred": CauseWords(
-        "asked to step down", "{old} {hit} asked to step down", "{old} transferred its leadership"
-    ),
+    "stopped": CauseWords("stopped", "{old} {was} stopped"),
+    "crashed": CauseWords("crashed", "{old} {crashed}, although no fault {had} killed it"),
+    "paused": CauseWords("paused", "{old} {hit} paused"),
+    "disk-slow": CauseWords("slow disk"),
+    "disk-full": CauseWords("full disk"),
+    "disk-failed": CauseWords("failing disk"),
+    "bad-certificate": CauseWords("bad certificate"),
+    "failed": CauseWords("error"),
+    "transferred": CauseWords("asked to step down", "{old} {hit} asked to step down"),
     "removed": CauseWords("removed", "{old} {was} {probably}removed from the cluster"),
     "isolated": CauseWords("isolated", "{old} {hit} isolated from {servers}"),
-    "refused": CauseWords(
-        "connection refused",
-        "{old} {was} isolated from {servers} by connection resets",
-        "the lock service denied {old} access",
-    ),
-    "store-lost": CauseWords(
-        "lock service unavailable", "the lock service {was} unavailable", "{old} lost contact with the lock service"
-    ),
-    "store-slow": CauseWords(
-        "slow lock service",
-        "the lock service {was} too slow to respond to {old}",
-        "{old}'s request to the lock service timed out",
-    ),
-    "store-error": CauseWords("lock service error", in_logs="{old} got an error from the lock service"),
-    "lock-lost": CauseWords("lock lost", in_logs="the lock service reported that {old} no longer held the lock"),
+    "refused": CauseWords("connection refused", "{old} {was} isolated from {servers} by connection resets"),
+    "store-lost": CauseWords("lock service unavailable", "the lock service {was} unavailable"),
+    "store-slow": CauseWords("slow lock service", "the lock service {was} too slow to respond to {old}"),
+    "store-error": CauseWords("lock service error"),
+    "lock-lost": CauseWords("lock lost"),
     "degraded": CauseWords("minor fault", "the {fault} {was} active"),
-    "lost-quorum": CauseWords(
-        "lost its quorum", "{old} {lost} contact with {servers}, and with that its quorum", "{old} lost its quorum"
-    ),
+    "lost-quorum": CauseWords("lost its quorum", "{old} {lost} contact with {servers}, and with that its quorum"),
     "abandoned": CauseWords("lost its followers", "{old} {lost} its quorum when {servers} {stopped} following it"),
-    "deposed": CauseWords(
-        "deposed by a higher {epoch}",
-        "{old} {was} {probably}deposed by {servers}'s higher {epoch}",
-        "{old} stepped down after seeing a higher {epoch}",
-    ),
+    "deposed": CauseWords("deposed by a higher {epoch}", "{old} {was} {probably}deposed by {servers}'s higher {epoch}"),
     "disrupted": CauseWords(
         "deposed by a removed server",
         "{old} {was} {probably}deposed by the higher {epoch} of {servers}, a removed server",
     ),
-    "resigned": CauseWords("stepped down", "{old} {stepped} down", "{old} stepped down"),
-    "disconnected": CauseWords("disconnected", in_logs="connections to {old} were closed or refused"),
-    "unresolved": CauseWords("DNS failure", in_logs="{witness} could not resolve the address of {peer}"),
-    "silent": CauseWords("timeout", in_logs="{old} did not respond in time"),
-    "unreachable": CauseWords("unreachable", in_logs="{witness} lost contact with {old}"),
-    "unknown": CauseWords(
-        "unknown",
-        "{old} {was} replaced for no known reason",
-        "{witness} stopped following {old}, but the logs do not say why",
-    ),
+    "resigned": CauseWords("stepped down", "{old} {stepped} down"),
+    "disconnected": CauseWords("disconnected"),
+    "unresolved": CauseWords("DNS failure"),
+    "silent": CauseWords("timeout"),
+    "unreachable": CauseWords("unreachable"),
+    "unknown": CauseWords("unknown", "{old} {was} replaced for no known reason"),
 }
 
 

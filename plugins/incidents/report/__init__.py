@@ -1,6 +1,6 @@
 """Presents what imported logs show, and whether a run repeats the incident.
 
-view            the rows and sentences that all outputs share, with `wording` and `wall_clock`
+view            the rows and sentences that all outputs share, with `wording`, `causes` and `wall_clock`
 terminal_text   the output for a terminal
 markdown        the output as Markdown
 page_data       the data for the charts in the HTML report

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator, Sequence
 
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import Vocabulary
-from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.formatting import duration, sentence, visible
 from onethrone.harness.systems.logs.log_parsing import shorten
 from onethrone.plugins.incidents.analysis.summary_file import Clue, Flapping, Incident, Leader, LeaderGap
+from onethrone.plugins.incidents.report.causes import CLAUSES
 from onethrone.plugins.incidents.report.wall_clock import WallClock
 
 QUOTE_MAX = 140
@@ -319,7 +319,7 @@ class Wording:
                 "peer": peer,
                 "stall": _duration_suffix(clue),
             }
-            yield sentence(CAUSES[gap.cause].in_logs.format(epoch=words.epoch, **fields), self._hosts)
+            yield sentence(CLAUSES.get(gap.cause, "").format(epoch=words.epoch, **fields), self._hosts)
 
     def _circumstances(self, gap: LeaderGap) -> Iterator[str]:
         """Yields sentences on a gap's context: suspected or down servers, failed elections, who saw it."""
