@@ -210,13 +210,17 @@ def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_l
     (row,) = silent_leader.violated[0].rows
     violation = row.violation
     (drawn,) = silent_leader.data["violations"]
+    assert violation.since is not None
+    assert violation.until is not None
     assert violation.since < violation.time < violation.until
     assert (drawn["a"], drawn["t"], drawn["b"]) == tuple(
         t // 1000 for t in (violation.since, violation.time, violation.until)
     )
     assert [line.time for line in row.explanation.lines if "deadline passes" in line.text] == [violation.time]
     assert "f2" in row.explanation.faults, "the pause of the leader"
-    [(since, until)] = [one.span for one in silent_leader.figures if one.label == "longest time without a leader"]
+    [span] = [one.span for one in silent_leader.figures if one.label == "longest time without a leader"]
+    assert span
+    since, until = span
     assert until - since == pytest.approx(violation.until - violation.since, abs=1e6)
 
 
