@@ -36,7 +36,7 @@ from onethrone.harness.util.terminal.progress import Progress, current
 
 if TYPE_CHECKING:
     from onethrone.harness.report.outputs.ci_files import CiFiles
-    from onethrone.harness.runs.run import RunOutcome
+    from onethrone.harness.runs.outcome import RunOutcome
 
 
 _COMMON = ["--system", "--hosts", "--faults", "--time-limit", "--seed", "--schedule", "--plan", "--set", "--dry-run"]

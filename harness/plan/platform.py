@@ -24,6 +24,7 @@ class PlatformTraits:
         title: Its name in messages, as in "a live cluster cannot run on TITLE".
         table: The table of the plan that selects it.
         location: Where the run takes place, as in "testing etcd on LOCATION". Empty if the hosts' names say that.
+        hosts_noun: What messages call its hosts.
         provides_hosts: Whether it supplies the hosts itself, for one run at a time, instead of `[hosts]`.
         check_options: If it provides hosts, the options with which `onethrone run` checks them without a run.
         hosts_refusal: If it provides hosts, the error and its remedy for the option --hosts.
@@ -39,6 +40,7 @@ class PlatformTraits:
     title: str = "SSH hosts"
     table: str = "hosts"
     location: str = ""
+    hosts_noun: str = "hosts"
     provides_hosts: bool = False
     check_options: str = "--dry-run"
     hosts_refusal: tuple[Text, Text] = ("this plan's platform provides the hosts", "Remove this option.")

@@ -73,7 +73,7 @@ class ClusterMonitor:
         """Whether any fault is active. The nemesis sets this."""
         self.services: tuple[str, ...] = ()
         self.coordinators: tuple[str, ...] = ()
-        self.applications: tuple[str, ...] = ()
+        self.clients: tuple[str, ...] = ()
         self.proxies: tuple[str, ...] = ()
         self.leading_coordinator: str | None = None
         """See `ClusterView` for this attribute and the four above."""
@@ -232,7 +232,7 @@ class ClusterMonitor:
                 spares=self.members.spares,
                 removed=self.members.removed(),
                 services=self.services,
-                clients=tuple(host for host in self.services if host in self.applications),
+                clients=tuple(host for host in self.services if host in self.clients),
                 coordinators=self.coordinators,
                 leading_coordinator=self.leading_coordinator,
                 proxies=self.proxies,

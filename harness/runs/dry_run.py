@@ -87,8 +87,8 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     lines += platform.describe(system, is_untrusted=is_untrusted)
     if not platform_traits(plan).provides_hosts and (is_whole or not host_spec(plan.hosts).provisioned):
         lines += [*_describe_each_host(plan, preview, directory), ""]
-    usually_s = time_limit_s(plan, system) if time_slack(plan, system) > 1 else None
-    lines += _describe_schedule(schedule, usually_s) if is_whole or fixed_schedule else [_sum_up(schedule, usually_s)]
+    estimate = _estimate(plan, system)
+    lines += _describe_schedule(schedule, estimate) if is_whole or fixed_schedule else [_sum_up(schedule, estimate)]
     lines += _describe_delays(schedule, activities)
     if left_out or over_limits:
         lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
@@ -205,14 +205,19 @@ def _one_line(argv: Sequence[str]) -> str:
     return shlex.join(argv).replace("\n", "\\n")
 
 
-def _extent(schedule: Schedule, usually_s: float | None) -> str:
-    """Returns a phrase with the schedule's size, such as "12 faults in 60 s".
+def _estimate(plan: Plan, system: System) -> str | None:
+    """Returns the likely length of a schedule that should end long before its time limit, or None for any other."""
+    if time_slack(plan, system) <= 1:
+        return None
+    minutes, hosts = time_limit_s(plan, system) / 60, platform_traits(plan).hosts_noun
+    return f"about {minutes:.0f} min (longer if the {hosts} are slow to start or to fail over)"
 
-    `usually_s` is the estimated length of a schedule that should end long before its time limit.
-    """
+
+def _extent(schedule: Schedule, estimate: str | None) -> str:
+    """Returns a phrase with the schedule's size, such as "12 faults in 60 s"."""
     faults = plural(len(schedule.faults), "fault")
-    if usually_s:
-        return f"{faults} in about {usually_s / 60:.0f} min (longer if the pods are slow to start or to fail over)"
+    if estimate:
+        return f"{faults} in {estimate}"
     if schedule.limit_s:
         return f"Up to {faults} in {schedule.limit_s:g} s"
     if schedule.waited_s:  # the waits of the original run can be most of its length
@@ -236,15 +241,15 @@ def _describe_dependence_on_hosts(with_advice: bool) -> Iterator[str]:
         yield "To run exactly this schedule, save it with --dry-run --json, and pass the file to --schedule."
 
 
-def _sum_up(schedule: Schedule, usually_s: float | None) -> str:
+def _sum_up(schedule: Schedule, estimate: str | None) -> str:
     """Returns a one-line summary of the schedule: its number of faults, its duration, and its fault types."""
     fault_types = ", ".join(dict.fromkeys(fault.type for fault in schedule.faults))
-    return f"{_extent(schedule, usually_s)}: {fault_types or 'none'}."
+    return f"{_extent(schedule, estimate)}: {fault_types or 'none'}."
 
 
-def _describe_schedule(schedule: Schedule, usually_s: float | None = None) -> Iterator[str]:
+def _describe_schedule(schedule: Schedule, estimate: str | None = None) -> Iterator[str]:
     """Yields one line per fault with its start time, and then explanations of the fault types and shapes."""
-    yield f"{_extent(schedule, usually_s)}, timed from the election of the first leader:"
+    yield f"{_extent(schedule, estimate)}, timed from the election of the first leader:"
     id_width = max([4, *(len(fault.id) for fault in schedule.faults)])
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<{id_width}} {describe_fault(schedule, fault)}"

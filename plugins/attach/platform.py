@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.hosts import reachability
 from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.schema import plugins_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts, connected
 from onethrone.harness.runs.deployment import Deployment
@@ -58,7 +59,10 @@ class AttachPlatform(Platform):
         if may_run_scripts:
             servers = {host: with_scripts(server, cluster, plan.hosts.directory) for host, server in servers.items()}
         found = read_cluster(plan, cluster, directory, servers, checks_addresses=True)
-        return AttachedSystem(found.system, found.ensemble, servers, found.configured, found.warnings), found.ensemble
+        system = AttachedSystem(
+            found.system, found.ensemble, servers, found.configured, found.warnings, plugins=plugins_of(plan)
+        )
+        return system, found.ensemble
 
 
 def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:

@@ -42,7 +42,7 @@ from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser,
 from onethrone.harness.systems.script import Script
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
-from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.nemesis.faults import CORE_FAULT_TYPES, fault_types_of
 from onethrone.plugins.attach.spec_part import poller_of
 
 WHERE = "[attach]"
@@ -56,6 +56,9 @@ LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
 NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "restarts", "internals"})
 """The kinds of evidence that some guarantees need, but that an attached server's default log does not provide."""
+
+REVIEWED_FAULT_TYPES = ("delete-pod", "lose-replies")
+"""The plug-ins' fault types whose effect on servers that we did not start is known."""
 
 PORTS_MAX = 16
 """Maximum number of a server's ports that `RunningServer.find_port` tries."""
@@ -188,6 +191,7 @@ class AttachedSystem:
         configured: What was read from the servers' own configuration.
         warnings: Messages to print when the run starts, such as that the servers' release is too old.
         clients: The clients, if they may write to these servers.
+        plugins: The plug-ins that the run uses, which may add fault types.
     """
 
     Settings: Any = None
@@ -202,7 +206,9 @@ class AttachedSystem:
         configured: ConfiguredServers,
         warnings: Sequence[str] = (),
         clients: ClientSpec | None = None,
+        plugins: Collection[str] = (),
     ) -> None:
+        self._fault_types = fault_types_of(plugins)
         self._clients = clients
         self._system = system
         self._ensemble = ensemble
@@ -279,17 +285,24 @@ class AttachedSystem:
         """Returns the most recent lines of the server's own log. Empty for a host without a running server."""
         return self._running[host].backlog() if host in self._running else ()
 
+    def _unknown_faults(self) -> dict[str, str]:
+        """Refuses the fault types of outside plug-ins, because these machines and their data are somebody else's."""
+        unknown = [name for name in self._fault_types if name not in (*CORE_FAULT_TYPES, *REVIEWED_FAULT_TYPES)]
+        return dict.fromkeys(unknown, f"Onethrone cannot tell whether this plug-in's fault is safe for {self.noun}")
+
     def _unsupported_anywhere(self) -> dict[str, str]:
         """Returns the fault types that none of the servers supports, each with the reason."""
         return {
-            name: fault_type.needs_own_server for name, fault_type in FAULT_TYPES.items() if fault_type.needs_own_server
+            name: fault_type.needs_own_server
+            for name, fault_type in self._fault_types.items()
+            if fault_type.needs_own_server
         }
 
     def _unsupported_faults(self, host: str) -> Mapping[str, str]:
         """Returns the fault types that must not be injected into this attached server, each with the reason."""
-        reasons = self._unsupported_anywhere()
+        reasons = self._unknown_faults() | self._unsupported_anywhere()
         irreversible = self._running[host].irreversible
-        for name, fault_type in FAULT_TYPES.items():
+        for name, fault_type in self._fault_types.items():
             if fault_type.effect == "down" and "start" in irreversible:
                 reasons[name] = irreversible["start"]
             elif any(backend.network for backend in fault_type.backends) and "network" in irreversible:

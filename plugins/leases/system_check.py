@@ -12,7 +12,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.systems.interface import Profile
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms

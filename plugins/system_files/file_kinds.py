@@ -11,7 +11,7 @@ from onethrone.extension import offered, offers_to
 if TYPE_CHECKING:
     from onethrone.checker.history import Op
     from onethrone.harness.plan.options import Options
-    from onethrone.harness.runs.run import RunOutcome
+    from onethrone.harness.runs.outcome import RunOutcome
     from onethrone.harness.systems.interface import Profile
     from onethrone.plugins.system_files.system_check.findings import Finding
 

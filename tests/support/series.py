@@ -15,7 +15,7 @@ from onethrone.checker.model.results import Reason
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import folder as folders
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.series import process, runner
 from onethrone.harness.runs.series.child import ChildProcess
 from onethrone.harness.util.process.standstill import RunningClock

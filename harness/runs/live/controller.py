@@ -32,6 +32,7 @@ from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.live.channel import HEARTBEAT_S, Channel, Message, encode_error
 from onethrone.harness.runs.live.session import LiveSession
 from onethrone.harness.runs.options import plan_of, results_of
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.reservation import reserved
 from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
@@ -90,7 +91,7 @@ class LiveController:
         failure = outcome.spelled_failure(harness.as_keyword)
         return {"folder": str(outcome.folder.path.absolute()), "failure": failure, "repair": outcome.repair}
 
-    def _execute(self, options: Options, custom_code: Message, import_path: list[str]) -> run.RunOutcome:
+    def _execute(self, options: Options, custom_code: Message, import_path: list[str]) -> RunOutcome:
         """Builds the plan from the test's options, reserves the hosts, and executes the run until it is closed."""
         # Last, so that the user's plug-ins are found, and none of the user's files hides a module that we need.
         sys.path += [folder for folder in import_path if folder not in sys.path]

@@ -260,7 +260,7 @@ def _create_monitor(
     roles = roles_of(run.plan, setup.system)
     monitor.services = tuple(host for host in run_op.services if host in roles.services)
     monitor.coordinators = tuple(run_op.coordinators)
-    monitor.applications, monitor.proxies = roles.clients, roles.proxies
+    monitor.clients, monitor.proxies = roles.clients, roles.proxies
     return monitor
 
 

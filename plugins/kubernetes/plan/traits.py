@@ -17,6 +17,7 @@ def read_traits(plan: Plan) -> PlatformTraits | None:
         title="Kubernetes",
         table="kubernetes",
         location=f"the Kubernetes context {table.context}",
+        hosts_noun="pods",
         provides_hosts=True,
         check_options="--allow-context NAME --dry-run",
         hosts_refusal=(

@@ -5,12 +5,12 @@ from __future__ import annotations
 import ipaddress
 import shlex
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
 
 from onethrone.harness import ConnectionRefused, UsageError
-from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.schema import Plan, plugins_of, system_of
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.platform import PlacedSystem
 from onethrone.harness.systems.interface import ClientSpec, Profile, ServerSpec, System
@@ -46,8 +46,9 @@ class PodSystem(AttachedSystem):
         running: Mapping[str, RunningServer],
         clients: ClientSpec | None,
         pod_traits: PodTraits,
+        plugins: Collection[str],
     ) -> None:
-        super().__init__(found.system, found.ensemble, running, found.configured, found.warnings, clients)
+        super().__init__(found.system, found.ensemble, running, found.configured, found.warnings, clients, plugins)
         self._pod_traits = pod_traits
 
     def profile(self) -> Profile:
@@ -60,7 +61,7 @@ class PodSystem(AttachedSystem):
             return super()._service(spec)
         # An application runs in a pod of our own. Any other service stands for something outside the namespace.
         unsupported = self._pod_traits.unsupported if spec.startup.after_leader else UNSUPPORTED_ON_EXTERNAL
-        return replace(spec, unsupported_faults={**spec.unsupported_faults, **unsupported})
+        return replace(spec, unsupported_faults={**spec.unsupported_faults, **self._unknown_faults(), **unsupported})
 
     def _unsupported_anywhere(self) -> dict[str, str]:
         return self._pod_traits.unsupported
@@ -104,7 +105,7 @@ def _find_once(plan: Plan, cluster: ConnectedPods, directory: str) -> PlacedSyst
     selected = SelectedPods(cluster.pods.kubectl, plan)
     warnings = [*found.warnings, *traits.notes(table, selected.members, selected.tested)]
     pod_traits = traits.traits_of(table, selected.members, selected.tested)
-    system = PodSystem(found._replace(system=system, warnings=warnings), running, clients, pod_traits)
+    system = PodSystem(found._replace(system=system, warnings=warnings), running, clients, pod_traits, plugins_of(plan))
     return PlacedSystem(system, ensemble, cluster, directory)
 
 

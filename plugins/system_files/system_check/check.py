@@ -18,7 +18,7 @@ from onethrone.harness.plan.options import START_S
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results import log_index
 from onethrone.harness.runs import programs
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.servers.boot_timeout import declared_s, more_time_advice
 from onethrone.harness.systems.interface import Node, System
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, IncompleteLog

@@ -25,7 +25,8 @@ from onethrone.checker.verdict import Verdict
 from onethrone.extension import offers_to
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, host_names, plugins_of, system_of
-from onethrone.harness.runs.run import RunOutcome, execute
+from onethrone.harness.runs.outcome import RunOutcome
+from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.runs.scheduling.run_schedule import generate
 from onethrone.harness.runs.servers.boot_timeout import declared_s

@@ -19,6 +19,7 @@ from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan, TimePlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run as runs
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec
@@ -96,7 +97,7 @@ def test_a_run_that_was_interrupted_is_no_failure_of_the_harness(tmp_path: Path)
     good().write(tmp_path / "history.jsonl")
     verdict, folder = check(tmp_path), RunFolder(tmp_path, tmp_path)
     output = [
-        runs.RunOutcome(verdict, folder, *result).summary.splitlines()[0]
+        RunOutcome(verdict, folder, *result).summary.splitlines()[0]
         for result in (("interrupted by SIGTERM", True), ("interrupted", True), ("no host is left", False), ("", False))
     ]
     assert output == [
@@ -110,7 +111,7 @@ def test_a_run_that_was_interrupted_is_no_failure_of_the_harness(tmp_path: Path)
 def test_a_failure_names_keywords_for_python_and_leaves_a_quotation_alone(tmp_path: Path) -> None:
     good().write(tmp_path / "history.jsonl")
     error = HostError("n1", "it failed", output="unknown flag --name", remedy=Message("Add ", Option("keep", True)))
-    outcome = runs.RunOutcome(check(tmp_path), RunFolder(tmp_path, tmp_path), str(error), error=error)
+    outcome = RunOutcome(check(tmp_path), RunFolder(tmp_path, tmp_path), str(error), error=error)
     assert outcome.spelled_failure(as_keyword) == "n1: it failed\n  output: unknown flag --name\n  Add keep=True"
 
 

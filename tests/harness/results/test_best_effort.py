@@ -11,7 +11,7 @@ import pytest
 from onethrone.harness.cli.commands import main
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.checking import write_verdict
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.util.terminal.progress import Progress
 from tests.support.paths import HISTORIES
 from tests.support.simulations import RECIPE

@@ -15,7 +15,8 @@ from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs.run import RunOutcome, execute
+from onethrone.harness.runs.outcome import RunOutcome
+from onethrone.harness.runs.run import execute
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule

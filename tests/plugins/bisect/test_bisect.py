@@ -15,7 +15,7 @@ from onethrone.harness.cli.commands import main
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import create
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.series.odds import miss_probability
 from onethrone.harness.runs.series.record import Outcome, outcome_of
 from onethrone.harness.util.terminal.progress import Progress

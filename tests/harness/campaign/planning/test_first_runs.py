@@ -17,7 +17,7 @@ from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import create
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.series.process import RunProcess
 from onethrone.harness.runs.series.runner import DEADLINES
 from onethrone.harness.util.process import machine_load

@@ -31,7 +31,7 @@ from onethrone.harness.reproduce.shrink_on_hosts.suspects import (
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.series import runner
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis import schedule as schedules

@@ -14,7 +14,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results.folder import create
-from onethrone.harness.runs.run import RunOutcome
+from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.series import runner
 from onethrone.harness.runs.series.child import worker_pids_in
 from onethrone.harness.runs.series.process import RunProcess
