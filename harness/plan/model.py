@@ -25,12 +25,6 @@ from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import SystemSettings
 from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.limits import Limits
-from onethrone.plugins.applications.plan.schema import ApplicationPlan, applications_of
-from onethrone.plugins.attach.plan import AttachPlan, attach_of
-from onethrone.plugins.images.plan import images_of
-from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan, kubernetes_of
-from onethrone.plugins.pypi.plan import packages_of
-from onethrone.plugins.pypi.pypi import Resolution
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -64,43 +58,6 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     workload: WorkloadPlan = WorkloadPlan()
     deadlines: DeadlinesPlan = DeadlinesPlan()
     limits: LimitsPlan = LimitsPlan()
-
-    @property
-    def is_attached(self) -> bool:
-        """True if something other than Onethrone starts the servers: their owner, or the kubelet."""
-        return self.attach.enabled or self.kubernetes.enabled
-
-    @property
-    def why_not_configurable(self) -> str:
-        """The reason why the settings of attached servers cannot be changed."""
-        if self.kubernetes.enabled:
-            return "the servers' settings come from your manifests or chart, and can only be changed there"
-        return "[attach] cannot reconfigure running servers"
-
-    @property
-    def attach(self) -> AttachPlan:
-        """Use `attach_of`."""
-        return attach_of(self)
-
-    @property
-    def kubernetes(self) -> KubernetesPlan:
-        """Use `kubernetes_of`."""
-        return kubernetes_of(self)
-
-    @property
-    def applications(self) -> tuple[ApplicationPlan, ...] | None:
-        """Use `applications_of`."""
-        return applications_of(self) or None
-
-    @property
-    def images(self) -> tuple[str, ...] | None:
-        """Use `images_of`."""
-        return images_of(self) or None
-
-    @property
-    def packages(self) -> tuple[Resolution, ...] | None:
-        """Use `packages_of`."""
-        return packages_of(self) or None
 
     def replace(self, **changes: Any) -> Plan:
         """Returns a copy of the plan with these top-level keys changed. They may be keys of plug-ins."""

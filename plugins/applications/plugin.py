@@ -139,7 +139,7 @@ _OPTIONS = OptionGroup(
 
 
 def _plan_rules() -> PlanRules:
-    from onethrone.plugins.applications.plan.rules import ApplicationPlanRules
+    from onethrone.plugins.applications.plan_rules import ApplicationPlanRules
 
     return ApplicationPlanRules()
 

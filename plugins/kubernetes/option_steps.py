@@ -10,10 +10,10 @@ from onethrone.harness.runs.options import with_start_timeout
 from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.kubernetes.cluster import host_names
+from onethrone.plugins.kubernetes.cluster.consent import check_cluster, on_context
 from onethrone.plugins.kubernetes.plan import copies
-from onethrone.plugins.kubernetes.plan.consent import check_cluster, on_context
-from onethrone.plugins.kubernetes.plan.rules import kubernetes_problems
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
+from onethrone.plugins.kubernetes.plan_rules import kubernetes_problems
 
 
 class KubernetesSteps(OptionSteps):

@@ -152,7 +152,7 @@ _OPTIONS = OptionGroup(
 
 
 def _plan_rules() -> PlanRules:
-    from onethrone.plugins.kubernetes.plan.rules import KubernetesPlanRules
+    from onethrone.plugins.kubernetes.plan_rules import KubernetesPlanRules
 
     return KubernetesPlanRules()
 

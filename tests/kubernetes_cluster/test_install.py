@@ -16,9 +16,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util import masking
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.plugins.kubernetes.cluster import install, startup
+from onethrone.plugins.kubernetes.cluster import consent, install, startup
 from onethrone.plugins.kubernetes.cluster.kubectl import Object
-from onethrone.plugins.kubernetes.plan import consent
 from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan
 from tests.support.kubernetes_cluster import NODES, Cluster
 from tests.support.kubernetes_cluster.pods import idle_pod, wait_until_ready

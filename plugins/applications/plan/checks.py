@@ -29,9 +29,9 @@ from onethrone.harness.systems import registry, services
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range
 from onethrone.plugins.applications.checker.run_part import ruled_out
+from onethrone.plugins.applications.http_client import VALUE, HttpRequest
 from onethrone.plugins.applications.plan.published_ports import PublishedPorts
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan, applications_of
-from onethrone.plugins.applications.runs.http_client import VALUE, HttpRequest
 from onethrone.plugins.system_files.programs import pypi_programs
 
 APPLICATIONS_MAX = 16

@@ -21,7 +21,7 @@ from msgspec import Meta
 
 from onethrone.harness.plan.keys import HasParts, PlanPart
 from onethrone.plugins.applications.checker.run_part import ApplicationEntry
-from onethrone.plugins.applications.runs.http_client import HttpRequest
+from onethrone.plugins.applications.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
 CLIENT_HOST = "onethrone-client"

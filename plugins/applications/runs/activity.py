@@ -21,9 +21,9 @@ from onethrone.plugins.applications import application_on_host
 from onethrone.plugins.applications.checker import run_part
 from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
+from onethrone.plugins.applications.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.plan.hosts import hosts_of_applications, with_variables
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
-from onethrone.plugins.applications.runs.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.runs.program_client import ProgramClient
 from onethrone.plugins.applications.runs.traffic import ApplicationClient, ApplicationTraffic, first_values
 

@@ -14,7 +14,7 @@ from onethrone.harness.runs.platform import PlacedSystem, Platform, PlatformPrev
 from onethrone.harness.systems.interface import System
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.kubernetes.cluster import install
-from onethrone.plugins.kubernetes.plan.consent import check_cluster
+from onethrone.plugins.kubernetes.cluster.consent import check_cluster
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods, open_pods
 from onethrone.plugins.kubernetes.runs.deployment import PodDeployment

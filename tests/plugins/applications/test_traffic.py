@@ -20,8 +20,8 @@ from onethrone.harness import ConnectionRefused
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.workers import UnusableClients
+from onethrone.plugins.applications.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.runs import traffic
-from onethrone.plugins.applications.runs.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.runs.traffic import ApplicationTraffic
 from tests.support.deadlines import wait_until
 

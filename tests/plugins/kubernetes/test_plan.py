@@ -205,7 +205,7 @@ def test_a_campaign_takes_the_plan_of_a_run() -> None:
     (ensemble,) = campaign.hosts.ensembles
     run = campaigns.run_plan(campaign, campaigns.hosts_of(campaign, ensemble), campaign.targets[0], "chosen", 0, "")
     wanted = file.read(Path("project/k8s.toml"))
-    for key in ("system", "hosts", "kubernetes", "nemesis", "deadlines"):
+    for key in ("system", "hosts", "parts", "nemesis", "deadlines"):
         assert getattr(run, key) == getattr(wanted, key)
 
 
