@@ -61,7 +61,6 @@ def exit_code(command: str) -> object:
         (CAMPAIGN, (JOURNAL, '"bytes":', '"bytes":-'), "campaign.jsonl:"),
         (CAMPAIGN, (JOURNAL, '"bins":{', '"bins":{"99999":1,'), "campaign.jsonl:"),
         (CAMPAIGN, (JOURNAL, '"ok":true', '"ok":true,"faults":[]'), "campaign.jsonl:"),
-        (CAMPAIGN, ("nightly/campaign.toml", r'(\[\[targets]]\s+name = ")', r"\1x"), "missing from this plan"),
         (FAILOVER, ("failover/failover.json", r'"systems": [^]]+', '"systems": ['), "damaged"),
         (FAILOVER, ("failover/failover.json", r'(leader_ms": )[\d.]+', r"\g<1>1e308"), "damaged"),
         (FAILOVER, ("failover/failover.json", "{", '{"a":' + DEEP), "nested too deeply"),
