@@ -29,7 +29,7 @@ import pytest
 from packaging.requirements import Requirement
 
 import onethrone
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from onethrone.plugins.conda import conda
 from tests.support import ordinary_user
 from tests.support.campaigns import QUICK
@@ -266,7 +266,7 @@ def test_a_lab_runs_on_a_python_in_the_home_folder(wheel: Path) -> None:
     """
     with tempfile.TemporaryDirectory(prefix="onethrone-home-") as name:
         home = Path(name)
-        here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+        here = HostPlatform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
         conda.install("python", NEWEST_PYTHON, here, home / "miniforge")
         uv = (sys.executable, "-m", "uv")
         check_call(*uv, "venv", "--python", home / "miniforge/bin/python3", home / "venv")

@@ -17,7 +17,7 @@ from onethrone.harness.hosts import programs_on_host
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.provision.linux import SHARED_PROGRAMS
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from onethrone.harness.util.filesystem.user_dirs import PROGRAM_LINKS
 
 DEADLINE_S = 300.0
@@ -48,9 +48,9 @@ class ProgramStore:
         self._folder = SharedFolder(remote, privilege, f"{directory}/programs", deadline_s=DEADLINE_S)
         self.path = self._folder.path
 
-    def platform(self) -> Platform:
+    def platform(self) -> HostPlatform:
         """Returns the host's architecture, Python version and glibc version."""
-        return self._request("probe", Platform)
+        return self._request("probe", HostPlatform)
 
     def missing(self, trees: Sequence[str]) -> list[str]:
         """Returns the trees that must be uploaded, because they are neither in the store nor in the shared cache."""

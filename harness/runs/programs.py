@@ -222,7 +222,7 @@ def _ask_each(hosts: Mapping[str, HostPrograms], ask: Callable[[HostPrograms], A
 def _fetch(hosts: Mapping[str, HostPrograms], pins: Parts, stack: contextlib.ExitStack) -> None:
     """Fetches each host's programs for its platform into the local cache, and stores them in its `trees`."""
     platforms = _ask_each(hosts, lambda host: host.store.platform())
-    trees: dict[tuple[object, program_cache.Platform], ProgramTree] = {}
+    trees: dict[tuple[object, program_cache.HostPlatform], ProgramTree] = {}
     for host, platform in zip(hosts.values(), platforms.values(), strict=True):
         for program in (program for program in host.programs if program.is_fetched):
             source, request = source_of(program), request_for(program, platform, pins, host.programs)

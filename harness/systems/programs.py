@@ -1,6 +1,6 @@
 """Fetches the programs that a system needs, from wherever its `Program` says.  docs/system-files.md is the guide.
 
-    with fetched(Program("mongod", conda="mongodb", version="8.0.23"), Platform("x86_64", "3.11.2", "2.36")) as tree:
+    with fetched(Program("mongod", conda="mongodb", version="8.0.23"), HostPlatform("x86_64", "3.11.2", "2.36")) as tree:
         tree.path / "bin" / "mongod"
 
 Only the controller fetches, so hosts need no network.  `harness.runs.programs` puts the trees on the hosts.
@@ -18,7 +18,7 @@ from pathlib import Path
 from onethrone.extension import NO_PARTS, Parts, by_name
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages import uploads
-from onethrone.harness.systems.packages.program_cache import Platform, ProgramTree, UnavailableProgram, cached
+from onethrone.harness.systems.packages.program_cache import HostPlatform, ProgramTree, UnavailableProgram, cached
 from onethrone.harness.systems.packages.source import PLAIN_NAME, PROGRAM_SOURCES, FetchRequest, ProgramSource
 
 _VERSION = re.compile(r"\w[\w.!+-]{0,39}", re.ASCII)
@@ -95,7 +95,7 @@ def _require_valid(program: Program) -> None:
 
 
 def request_for(
-    program: Program, host: Platform, pins: Parts = NO_PARTS, beside: Sequence[Program] = ()
+    program: Program, host: HostPlatform, pins: Parts = NO_PARTS, beside: Sequence[Program] = ()
 ) -> FetchRequest:
     """Returns the request for a program on a host that also needs those `beside` it. Raises UnavailableProgram."""
     together = [program]
@@ -106,7 +106,7 @@ def request_for(
     return FetchRequest(program, host, together, pins)
 
 
-def fetched(program: Program, host: Platform) -> AbstractContextManager[ProgramTree]:
+def fetched(program: Program, host: HostPlatform) -> AbstractContextManager[ProgramTree]:
     """Returns a context manager that fetches a program for this platform, and keeps it in the cache during the block.
 
     The program must have a source (`Program.is_fetched`). Raises UnavailableProgram, or UsageError if the cache cannot

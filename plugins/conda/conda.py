@@ -23,7 +23,7 @@ from onethrone.extension import require_extra
 from onethrone.harness.systems.packages.program_cache import (
     DEADLINE_S,
     Contents,
-    Platform,
+    HostPlatform,
     ProgramTree,
     UnavailableProgram,
     cached,
@@ -49,13 +49,13 @@ def list_releases(package: str) -> tuple[str, ...]:
     return tuple(_solver(f"the list of releases of {package}", package, platform.machine())["releases"])
 
 
-def fetched(package: str, version: str, host: Platform) -> contextlib.AbstractContextManager[ProgramTree]:
+def fetched(package: str, version: str, host: HostPlatform) -> contextlib.AbstractContextManager[ProgramTree]:
     """Returns a context manager that installs a release unless it is cached, and keeps it cached during the block."""
     request = ["conda", channel(), package, version, host.machine, host.glibc]
     return cached(package, request, functools.partial(install, package, version, host))
 
 
-def install(package: str, version: str, host: Platform, folder: Path) -> Contents:
+def install(package: str, version: str, host: HostPlatform, folder: Path) -> Contents:
     """Installs a release (the newest for "") and its dependencies into `folder`. Returns its version and their hash.
 
     Raises UnavailableProgram.

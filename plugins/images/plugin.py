@@ -27,9 +27,9 @@ _TRUST = KeyTrust(
 
 
 def _program_source() -> ProgramSource:
-    from onethrone.plugins.images.program_source import ImageSource
+    from onethrone.plugins.images.program_source import ImageFetcher
 
-    return ImageSource()
+    return ImageFetcher()
 
 
 def _packing() -> Packing:

@@ -14,7 +14,7 @@ from onethrone.plugins.images import sources
 from onethrone.plugins.images.plan import ImagesPart
 
 
-class ImageSource(ProgramSource):
+class ImageFetcher(ProgramSource):
     """Fetches a container image from a registry, or unpacks the image archive at an absolute path."""
 
     title = "image"

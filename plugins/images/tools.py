@@ -20,7 +20,7 @@ from typing import Literal, NamedTuple
 
 from onethrone.extension import PluginError
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.packages.program_cache import Platform, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import HostPlatform, UnavailableProgram
 from onethrone.harness.systems.programs import fetched
 from onethrone.harness.util.filesystem import user_dirs
 
@@ -109,7 +109,7 @@ def _from_conda_forge(name: Name) -> Path:
     if not tool.is_on_conda_forge:
         raise UnavailableProgram(problem, remedy=remedy)
     if key not in _fetched or not _fetched[key].exists():
-        here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+        here = HostPlatform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
         try:
             _fetched[key] = _in_use.enter_context(fetched(Program(name, conda=name), here)).path / "bin" / name
         except (UnavailableProgram, PluginError) as error:

@@ -24,7 +24,7 @@ from onethrone.plugins.system_files.scaffold import checked_name, write_new
 if TYPE_CHECKING:
     from onethrone.checker.history import Op
     from onethrone.harness.runs.outcome import RunOutcome
-    from onethrone.plugins.system_files.system_check.findings import Finding
+    from onethrone.plugins.system_files.findings import Finding
 
 LEASE_TEMPLATE = Path(__file__).parent / "systems" / "template.toml"
 DEFAULT_LEASE_NAME = "my-election"

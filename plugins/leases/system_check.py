@@ -18,8 +18,8 @@ from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.runs.first_work import NoWorkReported
 from onethrone.plugins.leases.systems.parts import candidates_of, terms_of
+from onethrone.plugins.system_files.findings import Finding
 from onethrone.plugins.system_files.system_check import smoke_run
-from onethrone.plugins.system_files.system_check.findings import Finding
 
 SPARSE_SHARE = 0.25
 """ACT lines are too sparse if more than this fraction of the lease duration passes between two of them."""

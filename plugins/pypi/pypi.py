@@ -37,7 +37,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.systems.packages.program_cache import (
     Contents,
-    Platform,
+    HostPlatform,
     ProgramTree,
     UnavailableProgram,
     cached,
@@ -86,7 +86,7 @@ class Resolution(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Every package that was installed, including dependencies, as NAME==VERSION."""
 
     @classmethod
-    def of(cls, requirements: Sequence[str], host: Platform, installed: tuple[str, ...]) -> Resolution:
+    def of(cls, requirements: Sequence[str], host: HostPlatform, installed: tuple[str, ...]) -> Resolution:
         """Returns the record that `installed` was chosen for these requirements on such a host."""
         return cls(tuple(sorted(requirements)), _markers(host)["python_version"], installed)
 
@@ -186,7 +186,7 @@ def _listing_near(requirements: Sequence[str]) -> Iterator[None]:
 
 
 def fetched(
-    requirements: Sequence[str], host: Platform, resolutions: Sequence[Resolution] = ()
+    requirements: Sequence[str], host: HostPlatform, resolutions: Sequence[Resolution] = ()
 ) -> contextlib.AbstractContextManager[ProgramTree]:
     """Returns a context manager that installs packages together unless they are cached, and keeps them cached.
 
@@ -223,7 +223,7 @@ def _project(requirement: str) -> str:
     return re.sub(r"[-_.]+", "-", re.split(r"[\[=]", requirement)[0]).lower()
 
 
-def _install(requirements: Sequence[str], pins: Sequence[str], host: Platform, folder: Path) -> Contents:
+def _install(requirements: Sequence[str], pins: Sequence[str], host: HostPlatform, folder: Path) -> Contents:
     """Installs packages and their dependencies into `folder`, with one call of pip, so that all their versions agree.
 
     `pins` only constrain versions, and add no package. A package that has no wheel is built here, which works for any
@@ -254,7 +254,7 @@ def _install(requirements: Sequence[str], pins: Sequence[str], host: Platform, f
     return Contents("", digest(folder, code), packages=packages)
 
 
-def _markers(host: Platform) -> dict[str, str]:
+def _markers(host: HostPlatform) -> dict[str, str]:
     """Returns the environment markers (PEP 508) that conditional dependencies see on such a host."""
     return {
         **dict.fromkeys(("python_full_version", "implementation_version"), host.python),

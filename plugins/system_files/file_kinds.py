@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.options import Options
     from onethrone.harness.runs.outcome import RunOutcome
     from onethrone.harness.systems.interface import Profile
-    from onethrone.plugins.system_files.system_check.findings import Finding
+    from onethrone.plugins.system_files.findings import Finding
 
 _RECEIVER = "onethrone system"
 

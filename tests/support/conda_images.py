@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import platform
 
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from onethrone.plugins.conda import conda
 from tests.support import images
 from tests.support.images import Image
@@ -42,7 +42,7 @@ exec USER program VERB OPTIONS "$@"
 
 def _with(package: str, version: str, *programs: str) -> Image:
     """An image with these programs of a package, and the libraries that they load."""
-    here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+    here = HostPlatform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
     with conda.fetched(package, version, here) as tree:
         paths = [tree.path / "bin" / program for program in programs]
         links = [images.symlink(f"usr/local/bin/{path.name}", str(path)) for path in paths]

@@ -9,13 +9,13 @@ import platform
 import subprocess
 import sys
 
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from onethrone.plugins.conda import conda
 
 
 def main(name: str, *arguments: str) -> int:
     """Runs the program from the package of the same name, and returns its exit code."""
-    here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+    here = HostPlatform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
     with conda.fetched(name, "", here) as tree:
         return subprocess.call([tree.path / "bin" / name, *arguments], timeout=600)
 

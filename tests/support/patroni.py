@@ -10,7 +10,7 @@ from typing import Any
 
 from onethrone.harness.systems import programs
 from onethrone.harness.systems.interface import Program
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from tests.support import images
 from tests.support.images import Image, member
 
@@ -73,7 +73,7 @@ def image(version: str = "4.1.5") -> Image:
     home, python = postgres.parents[1], Path("/usr/bin/python3").resolve().name
     others = ["/usr/bin/etcd", "/usr/bin/etcdctl", "/usr/sbin/haproxy", "/usr/bin/locale", "/usr/share/zoneinfo"]
     servers = images.installed(home, f"/usr/share/postgresql/{home.name}", *others, without="bitcode|llvmjit|/man/")
-    here = Platform(platform.machine(), python.removeprefix("python"), platform.libc_ver()[1])
+    here = HostPlatform(platform.machine(), python.removeprefix("python"), platform.libc_ver()[1])
     with programs.fetched(Program("patroni", pypi=f"patroni[{_EXTRAS}]", version=version), here) as tree:
         library = images.installed(tree.path)
     folders = ("var/lib/postgresql/", "home/postgres/", "run/postgresql/")

@@ -49,7 +49,7 @@ class UnavailableProgram(UsageError):
     """A program cannot be fetched, or cannot run on the hosts.  Another release of it may be available."""
 
 
-class Platform(NamedTuple):
+class HostPlatform(NamedTuple):
     """What a host can run: its `uname -m`, the version of its python3 such as "3.11.2", and that of its glibc or "".
 
     The host reports these, and they become arguments of pip, so msgspec checks their form.

@@ -11,7 +11,7 @@ from typing import ClassVar, NamedTuple
 
 from onethrone.extension import NO_PARTS, ExtensionPoint, Named, Parts
 from onethrone.harness.systems.packages.program import Program
-from onethrone.harness.systems.packages.program_cache import Platform, ProgramTree
+from onethrone.harness.systems.packages.program_cache import HostPlatform, ProgramTree
 
 PLAIN_NAME = re.compile(r"\w[\w.+-]{0,99}", re.ASCII)
 
@@ -28,7 +28,7 @@ class FetchRequest:
     """
 
     program: Program
-    host: Platform
+    host: HostPlatform
     together: Sequence[Program]
     pins: Parts = NO_PARTS
 

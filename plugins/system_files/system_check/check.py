@@ -27,8 +27,8 @@ from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.system_files import explain
 from onethrone.plugins.system_files.file_kinds import kind_of
+from onethrone.plugins.system_files.findings import Finding, format_findings
 from onethrone.plugins.system_files.system_check import smoke_run
-from onethrone.plugins.system_files.system_check.findings import Finding, format_findings
 from onethrone.plugins.system_files.system_check.logs import ExplainedLine, LogCheck, Logs
 
 LOG_BYTES_MAX = 1 << 30

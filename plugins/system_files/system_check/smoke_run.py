@@ -37,7 +37,7 @@ from onethrone.nemesis.faults import CONVERGED, FaultSpec, backends_of
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.system_files.file_kinds import kind_of
-from onethrone.plugins.system_files.system_check.findings import Finding, Level
+from onethrone.plugins.system_files.findings import Finding, Level
 
 KILL, PARTITION, STEP_DOWN = "f1", "f2", "f3"
 """The ids of the faults."""

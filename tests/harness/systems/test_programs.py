@@ -20,7 +20,13 @@ from onethrone.harness.runs.programs import _search_paths
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program, Versioned
 from onethrone.harness.systems.packages import program_cache
-from onethrone.harness.systems.packages.program_cache import Contents, Platform, ProgramTree, UnavailableProgram, cached
+from onethrone.harness.systems.packages.program_cache import (
+    Contents,
+    HostPlatform,
+    ProgramTree,
+    UnavailableProgram,
+    cached,
+)
 from onethrone.harness.systems.programs import fetched, releases_of
 from onethrone.harness.util.filesystem import user_dirs
 from onethrone.harness.util.process import signals
@@ -30,7 +36,7 @@ from onethrone.plugins.system_files import programs, schema
 from onethrone.plugins.system_files.command import system as system_command
 from tests.support.programs import PLACEHOLDER, TOY, add_conda_package, add_wheel, write_toy
 
-HOST = Platform("x86_64", "3.9.2", "2.31")
+HOST = HostPlatform("x86_64", "3.9.2", "2.31")
 NEEDS = """native; python_full_version == "3.9.2" and python_version == "3.9" and platform_machine == "aarch64"
 Requires-Dist: missing; python_version >= '3.11'"""
 ENSEMBLE = Ensemble({"n1": Node("n1", 1)})
@@ -305,9 +311,9 @@ def test_beside_an_attached_server_only_the_programs_of_other_commands_are_neede
 
 @pytest.mark.parametrize("answer", [["x86_64", "", "2"], ["x86_64", "3.9.2", "2." + "9" * 5000], ["-x", "3.9.2", ""]])
 def test_a_host_cannot_report_just_any_platform(answer: list[str]) -> None:
-    assert msgspec.convert(programs_on_host.probe(""), Platform).machine == os.uname().machine
+    assert msgspec.convert(programs_on_host.probe(""), HostPlatform).machine == os.uname().machine
     with pytest.raises(msgspec.ValidationError):
-        msgspec.convert(answer, Platform)
+        msgspec.convert(answer, HostPlatform)
 
 
 def test_a_program_is_found_before_the_copy_that_another_package_brings_along() -> None:

@@ -66,8 +66,8 @@ def logs_of(**texts: str) -> dict[str, ServiceLog]:
         ("vault", "catalog/catalog_logs/vault-json.log"),
         ("mongodb", "catalog/catalog_logs/mongodb.log"),
         ("redis-sentinel", "catalog/catalog_logs/sentinel-two-masters.log"),
-        ("nats", "../../logs/nats-default-level.log"),
-        ("patroni", "../../logs/patroni.log"),
+        ("nats", "../logs/nats-default-level.log"),
+        ("patroni", "../logs/patroni.log"),
     ],
 )
 def test_each_format_of_import_is_recognized(system: str, path: str) -> None:

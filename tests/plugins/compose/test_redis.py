@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from onethrone.plugins.conda import conda
 from tests.checker.verdicts import largest
 from tests.support import images
@@ -116,7 +116,7 @@ def test_two_servers_with_passwords_their_own_ports_and_a_proxy() -> None:
 
 
 def test_valkey_with_a_sentinel_beside_each_server_and_users_on_its_command_line() -> None:
-    here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+    here = HostPlatform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
     with conda.fetched("valkey-server", "9.1.0", here) as tree:
         image = str(images.redis("valkey", str(tree.path / "bin")).archive())
     script = """

@@ -14,7 +14,7 @@ from pathlib import Path
 from onethrone.harness.hosts.provision import linux
 from onethrone.harness.systems import programs
 from onethrone.harness.systems.interface import Command, ServerSpec
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from onethrone.plugins.images import container_on_host, containers
 from onethrone.plugins.images.containers import Container
 from tests.support.lab_runs import until
@@ -79,6 +79,6 @@ def install(folder: Path, container: Container) -> Installed:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
     for program in spec.needed_programs:
-        with programs.fetched(program, Platform(platform.machine(), "3.9.0", "")) as tree:
+        with programs.fetched(program, HostPlatform(platform.machine(), "3.9.0", "")) as tree:
             (folder / "programs" / program.name).symlink_to(tree.path / program.name if program.upload else tree.path)
     return Installed(folder)

@@ -15,7 +15,7 @@ from onethrone.harness.runs.programs import describe
 from onethrone.harness.systems import programs, registry
 from onethrone.harness.systems.interface import Ensemble, Node, Program
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.packages.program_cache import Platform, ProgramTree, UnavailableProgram
+from onethrone.harness.systems.packages.program_cache import HostPlatform, ProgramTree, UnavailableProgram
 from onethrone.harness.systems.packages.source import FetchRequest, ProgramSource
 from onethrone.plugin import Plugin
 from tests.support.plugins import installed_plugins
@@ -60,7 +60,7 @@ def test_a_plugin_brings_a_system_with_its_log_format_and_source(tmp_path: Path)
         program = system.server("n1").needed_programs[0]
         assert describe(program) == "receives broker from the Jars package org.example:broker 1.2"
         with pytest.raises(UsageError, match="broker for aarch64"):
-            programs.fetched(program, Platform("aarch64", "3.11.2", "2.36"))
+            programs.fetched(program, HostPlatform("aarch64", "3.11.2", "2.36"))
         assert list(programs.problems(Program("a", jars="../b"))) == ["jars must be a package name, not '../b'"]
     registry.load.cache_clear()
     assert "broker" not in [known.name for known in registry.log_formats()]

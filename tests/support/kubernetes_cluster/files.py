@@ -11,7 +11,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from onethrone.harness.systems.packages.program_cache import Platform
+from onethrone.harness.systems.packages.program_cache import HostPlatform
 from onethrone.plugins.conda import conda
 from tests.support.images import Image, busybox
 
@@ -38,7 +38,7 @@ def add_programs(folder: Path) -> None:
     for archive in folder.glob("*.deb"):
         _run(folder, "dpkg", "--extract", archive.name, "unpacked")
     (folder / "unpacked/usr").rename(folder / "usr")
-    here = Platform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
+    here = HostPlatform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
     for (package, version), programs in _CONDA_PROGRAMS.items():
         with conda.fetched(package, version, here) as tree:
             for program in programs:

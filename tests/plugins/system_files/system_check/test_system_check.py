@@ -17,8 +17,8 @@ from onethrone.harness.systems.interface import Ensemble, Node, Profile, System,
 from onethrone.nemesis import schedule as schedules
 from onethrone.plugins.failover_times.rounds import Round
 from onethrone.plugins.system_files import explain
+from onethrone.plugins.system_files.findings import Finding
 from onethrone.plugins.system_files.system_check import smoke_run
-from onethrone.plugins.system_files.system_check.findings import Finding
 from tests.journeys.command import CommandResult, onethrone
 
 HOSTS = ("n1", "n2", "n3")
