@@ -1,6 +1,7 @@
 """Fetches the programs that a system needs, from wherever its `Program` says.  docs/system-files.md is the guide.
 
-    with fetched(Program("mongod", conda="mongodb", version="8.0.23"), HostPlatform("x86_64", "3.11.2", "2.36")) as tree:
+    host = HostPlatform("x86_64", "3.11.2", "2.36")
+    with fetched(Program("mongod", conda="mongodb", version="8.0.23"), host) as tree:
         tree.path / "bin" / "mongod"
 
 Only the controller fetches, so hosts need no network.  `harness.runs.programs` puts the trees on the hosts.

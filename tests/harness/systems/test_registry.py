@@ -17,7 +17,6 @@ from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.onethrone_system import Onethrone, OnethroneEvents
 from onethrone.harness.systems.reports import HostTime, ProcessStarted, ProcessStopped, StateReport, UnreadableLine
 from onethrone.plugin import Plugin
-from onethrone.plugins.zookeeper.system import ZooKeeper
 from tests.support.paths import ROOT
 from tests.support.plugins import installed_plugins
 from tests.toys.claimant import Claimant
@@ -26,9 +25,8 @@ THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}") for sid in (1
 
 
 def test_a_system_is_found_by_its_name_or_by_its_class() -> None:
-    assert {"onethrone", "zookeeper", "etcd"} <= set(registry.names())
+    assert "onethrone" in registry.names()
     assert registry.load("onethrone") is Onethrone
-    assert registry.load("zookeeper") is ZooKeeper
     assert registry.load("tests.toys.claimant:Claimant") is Claimant
 
 
@@ -45,7 +43,7 @@ def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("zookeper", "unknown system 'zookeper' (available: consul, etcd, "),
+        ("zookeper", "unknown system 'zookeper' (available: "),
         ("tests.toys.nowhere:Claimant", "cannot be imported"),
         ("tests.toys.claimant:Nobody", "tests.toys.claimant has no class 'Nobody'"),
         ("tests.toys.claimant:SERVER", "is not a valid system"),

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import random
-import socket
 from collections import Counter
 from types import SimpleNamespace
 from typing import Any
@@ -14,7 +12,6 @@ import pytest
 
 from onethrone.harness.workloads.appends import ACKNOWLEDGED_MAX, LENGTH_MAX, Appends, append_by_cas
 from onethrone.harness.workloads.interface import ClientError, OperationFailed, OutcomeUnknown
-from onethrone.plugins.etcd.client import EtcdRegisters
 
 
 def answering(answer: Any) -> Any:
@@ -55,15 +52,3 @@ def test_only_an_unanswered_swap_may_have_happened(read: Any, swapped: Any, erro
 
 def test_a_garbled_list_reaches_the_checker() -> None:
     assert append_by_cas(0, 1, answering((b"101 1\xff2 " + b"9" * 30, 3)), answering(True)) == [101, -1, -1]
-
-
-@pytest.mark.parametrize(
-    ("message", "error"), [("mvcc: database space exceeded", OutcomeUnknown), ("too many requests", OperationFailed)]
-)
-def test_etcd_may_apply_the_write_that_exceeds_its_quota(message: str, error: type[Exception]) -> None:
-    ours, theirs = socket.socketpair()
-    with ours, theirs:
-        body = json.dumps({"code": 8, "message": f"etcdserver: {message}"})
-        theirs.sendall(f"HTTP/1.1 429 Too Many Requests\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
-        with pytest.raises(error, match=message):
-            EtcdRegisters(ours, 60).write(7)
