@@ -16,9 +16,9 @@ The rules:
 3.  A server that is not serving also counts (`ClusterView.absent`), whether it has not rejoined after a fault or has
     failed by itself. During an election that an active fault caused, servers that were serving until then do not count.
 4.  When limits from several sources are combined, the stricter limit applies.
-5.  With a lease, `max_down` applies separately to the candidates and to the servers of the lock service. A link between
-    the two counts against the candidate, unless fewer servers of the lock service cover the links. The same applies to
-    members and their supporting services.
+5.  `max_down` applies separately to the `ClusterView.dependents` and to the hosts that they depend on, such as members
+    and their supporting services. A link between the two counts against the dependent, unless fewer of the other hosts
+    cover the links.
 6.  Spare hosts and removed servers do not count against `max_down`. A joining server counts until it is serving.
 
 Example: only one server may be broken at a time, and n1 is already paused:
@@ -57,7 +57,7 @@ class Limits(msgspec.Struct, frozen=True):
         return Limits(min(maxima) if maxima else None, tuple(dict.fromkeys([*self.never, *other.never])))
 
     def refuse(
-        self, hosts: Collection[str], effects: Effects, down: Collection[str] = (), candidates: Collection[str] = ()
+        self, hosts: Collection[str], effects: Effects, down: Collection[str] = (), dependents: Collection[str] = ()
     ) -> str | None:
         """Returns why starting a fault would exceed the limits, or None if it may start.
 
@@ -65,13 +65,13 @@ class Limits(msgspec.Struct, frozen=True):
             hosts: The hosts that would get a request.
             effects: The fault's effects.
             down: The servers that already count against `max_down`.
-            candidates: The hosts that are counted separately from the others (`ClusterView.dependents`).
+            dependents: The hosts that are counted separately from the others (`ClusterView.dependents`).
         """
         if protected := [host for host in hosts if host in self.never]:
             return f"`never` protects {join_names(protected)} from faults"
-        if self.max_down is None or not (hit := broken(effects, candidates)):
+        if self.max_down is None or not (hit := broken(effects, dependents)):
             return None
-        by_role = zip(_by_role(hit, candidates), _by_role(hit.union(down), candidates), strict=True)
+        by_role = zip(_by_role(hit, dependents), _by_role(hit.union(down), dependents), strict=True)
         all_broken = max((sorted(of_role) for newly_hit, of_role in by_role if newly_hit), key=len)
         if len(all_broken) <= self.max_down:
             return None
@@ -81,15 +81,15 @@ class Limits(msgspec.Struct, frozen=True):
 NO_LIMITS = Limits()
 
 
-def _by_role(servers: set[str], candidates: Collection[str]) -> tuple[set[str], set[str]]:
-    """Splits servers into two sets: those that are not in `candidates`, and those that are."""
-    return servers.difference(candidates), servers.intersection(candidates)
+def _by_role(servers: set[str], dependents: Collection[str]) -> tuple[set[str], set[str]]:
+    """Splits servers into two sets: those that are not in `dependents`, and those that are."""
+    return servers.difference(dependents), servers.intersection(dependents)
 
 
-def broken(effects: Effects, candidates: Collection[str] = ()) -> set[str]:
+def broken(effects: Effects, dependents: Collection[str] = ()) -> set[str]:
     """Returns the servers that these effects count as broken.
 
-    For affected links, this greedily picks servers until every link has a picked end. On a tie, it picks a candidate.
+    For affected links, this greedily picks servers until every link has a picked end. On a tie, it picks a dependent.
     """
     hit: set[str] = set()
     links: set[frozenset[str]] = set()
@@ -101,7 +101,7 @@ def broken(effects: Effects, candidates: Collection[str] = ()) -> set[str]:
                 hit |= set(value)
     while links := {link for link in links if not link & hit}:
         ends = Counter(server for link in sorted(map(sorted, links)) for server in link)
-        hit.add(max(ends, key=lambda server: (ends[server], server in candidates)))
+        hit.add(max(ends, key=lambda server: (ends[server], server in dependents)))
     return hit
 
 
@@ -189,7 +189,7 @@ def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits,
     """
     if not part.hosts and not part.is_about_others:
         return "no server is left for the fault to target"
-    if reason := limits.refuse(part.hosts, part.effects, candidates=view.dependents):
+    if reason := limits.refuse(part.hosts, part.effects, dependents=view.dependents):
         return reason
     overlapping = [other for other in others if other.begin_s < part.end_s and part.begin_s < other.end_s]
     hit: dict[str, set[str]] = {}

@@ -47,7 +47,6 @@ class ServerClockFault(OnServers):
     )
     simplicity = 5
     request = {"do": "clock"}
-    # Whether this fault works on a candidate is not known until the candidate is running.
     default_use = DefaultUse.ALWAYS
     simulation = "ClockFault"
     needs_own_server = "a server's clock can only be skewed if Onethrone starts the server"

@@ -27,9 +27,9 @@ class IsolateClients(OnServers):
     stop_verbs = ("can be reached by clients again", "can be reached by clients again")
     simulation = "IsolateClients"
 
-    def grudge(self, hosts: Sequence[str], stores: Sequence[str], candidates: Sequence[str]) -> dict[str, list[str]]:
-        """Returns a grudge in which each target drops the packets of all candidates. Empty without a lease."""
-        return {host: list(candidates) for host in hosts if candidates}
+    def grudge(self, hosts: Sequence[str], stores: Sequence[str], clients: Sequence[str]) -> dict[str, list[str]]:
+        """Returns a grudge in which each target drops the packets of all `clients`. Empty if there are none."""
+        return {host: list(clients) for host in hosts if clients}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         return [{"degraded" if "port" in params else "drops": grudge}] if grudge else []

@@ -9,9 +9,8 @@ import pytest
 from onethrone.nemesis import generator
 from onethrone.nemesis.fault_types.data import copy_times
 from onethrone.nemesis.faults import BACKENDS, FaultError, FaultSpec, check, describe_changes
-from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
-from tests.support.generated_schedules import generate, generate_for_lease
+from onethrone.nemesis.schedule import Schedule, parse
+from tests.support.generated_schedules import generate
 
 DATA = ("wipe", "restore", "truncate", "bitflip")
 CAPABILITIES = set(BACKENDS)
@@ -36,13 +35,6 @@ def test_a_generated_schedule_changes_the_data_of_one_server_while_nothing_else_
 def test_later_random_faults_of_a_live_cluster_hit_the_server_of_the_first() -> None:
     faults = [FaultSpec("", "kill", 0, 1, "leader"), FaultSpec("", "wipe", 2, 1, "leader")]
     assert [fault.targets for fault in generator.numbered(faults, "s2f", "s1f7")] == ["leader", "@s1f7"]
-
-
-def test_with_a_lease_they_hit_one_server_of_a_store_that_can_spare_it() -> None:
-    first, *later = of_data(generate_for_lease(1, LeaseRoles(3, 2, DATA, ()), 150.0))
-    assert (first.targets, {fault.targets for fault in later}) == ("store-leader", {f"@{first.id}"})
-    with pytest.raises(ScheduleError, match="a lock service with at least 3 servers"):
-        generate_for_lease(1, LeaseRoles(1, 2, DATA, ()), 150.0)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,6 @@ import pytest
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, mistakes, resolve
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.leases.nemesis.view import CandidateView
 
 VIEW = ClusterView(("n1", "n2", "n3"), leader="n2")
 ADDRESSES = {host: [f"10.42.0.{host[1]}"] for host in VIEW.servers}
@@ -25,7 +24,6 @@ def dns(targets: str = "leader", **params: Any) -> FaultSpec:
         (dns(), VIEW, {"n2": ["n1", "n2", "n3"]}),
         (dns("followers", names="leader"), VIEW, {"n1": ["n2"], "n3": ["n2"]}),
         (dns(names="n3"), ClusterView(VIEW.servers, "n2", broken=frozenset(["n3"])), {"n2": ["n3"]}),
-        (dns("n3"), CandidateView(VIEW.servers, candidates=("n2", "n3")), {"n3": ["n1"]}),
     ],
 )
 def test_its_effect_says_who_gets_wrong_answers_for_whom(fault: FaultSpec, view: ClusterView, names: object) -> None:

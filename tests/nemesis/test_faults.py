@@ -10,19 +10,18 @@ from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
 from onethrone.extension import installed
 from onethrone.harness.hosts.injector_archive import require_actions
 from onethrone.harness.simulator.fault_models import fault_models
-from onethrone.nemesis.fault_types.interface import EFFECTS, by_sender
+from onethrone.nemesis.fault_types.interface import EFFECTS
 from onethrone.nemesis.faults import (
+    BACKENDS,
     FAULT_TYPES,
     FaultError,
     FaultSpec,
     ResolvedFault,
-    backends_in,
     check,
     conflicts,
     resolve,
 )
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.leases.nemesis.view import CandidateView
 from tests.support import reference
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
@@ -163,7 +162,7 @@ def test_fault_types_that_spoil_each_other_are_not_in_one_run() -> None:
 
 
 def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
-    assert {name for name, backend in backends_in(FAULT_TYPES).items() if not backend.test} == {
+    assert {name for name, backend in BACKENDS.items() if not backend.test} == {
         "nft",
         "numgen",
         "limit",
@@ -180,7 +179,6 @@ def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_a
         "clients",
         "freeze",
         "power",
-        "pod",
         "host-clock",
         "seccomp",
         "snapshots",
@@ -199,26 +197,4 @@ def test_every_fault_type_has_its_action_its_fault_model_and_an_effect_that_the_
 def test_the_page_on_faults_says_what_each_capability_takes() -> None:
     table = reference.PAGES["faults"].read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
     documented = {name for line in table.splitlines()[2:] for name in line.split("|")[1].split("`")[1::2]}
-    assert documented == backends_in(FAULT_TYPES).keys()
-
-
-def test_the_clients_of_a_store_are_its_candidates() -> None:
-    fault, hosts = FaultSpec("f1", "isolate-clients", 0, 1, "n1"), ("n1", "n2", "n3")
-    assert resolve(fault, ClusterView(hosts), seed=1).effects == []
-    assert resolve(fault, CandidateView(hosts, candidates=hosts[1:]), seed=1).effects == [
-        {"drops": {"n1": ["n2", "n3"]}}
-    ]
-
-
-@pytest.mark.parametrize(
-    ("targets", "links"),
-    [("n3", {"n1": ["n3"], "n2": ["n3"]}), ("n1", {"n1": ["n3", "n4"]})],
-    ids=["a candidate", "a server of the lock service"],
-)
-def test_a_slow_store_is_made_at_the_servers_that_answer(targets: str, links: dict[str, list[str]]) -> None:
-    hosts = ("n1", "n2", "n3", "n4")
-    resolved = resolve(FaultSpec("f1", "slow-store", 0, 1, targets), CandidateView(hosts, candidates=hosts[2:]), seed=1)
-    requests = resolved.requests({host: [host] for host in hosts})
-    assert {host: list(request["links"]) for host, request in requests.items()} == links
-    assert (resolved.acting, by_sender(resolved.effects[0]["degraded"])) == (tuple(links), links)
-    assert "size" not in resolved.value("start"), "a lock service that never answers is never small"
+    assert documented == {*BACKENDS, "pod"}

@@ -10,14 +10,12 @@ import pytest
 
 from onethrone.harness.hosts.address_book import SPARES, AddressBook
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.systems.interface import Node
 from onethrone.nemesis.faults import FaultSpec, When, resolve
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.schedule_cursor import TimelineEntry
 from onethrone.nemesis.scheduler import Arm, ChangeAfter, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.system_files.names import NameIndex
 
 VIEW = ClusterView(("n1", "n2", "n3"), leader="n2")
 HOMES = {host: f"10.42.0.{host[1]}" for host in VIEW.servers}
@@ -101,15 +99,6 @@ def test_a_campaign_of_moves_needs_few_addresses_and_never_gives_one_to_two_host
         assert len(set(now.values())) == 3
         assert {host for host in now if now[host] != before[host]} == set(hosts)
     assert len(book.owners) <= 3 * (SPARES + 1)
-
-
-def test_an_address_in_a_log_means_the_host_that_has_it_now() -> None:
-    book, nodes = AddressBook(), {host: Node(host, int(host[1]), home) for host, home in HOMES.items()}
-    names = NameIndex(nodes, {host: [f"id{host}"] for host in nodes}, owners=book.owners)
-    book.rotate(["n1", "n2"], HOMES)
-    book.fresh(["n3"], HOMES)
-    resolved = [names.resolve(f"10.42.0.{last}:7000", "n1") for last in (1, 2, 3, 51, 52)]
-    assert resolved == ["idn2", "idn1", "idn3", "idn3", None]
 
 
 def test_a_simulated_server_is_not_reached_until_its_name_follows() -> None:

@@ -9,29 +9,17 @@ import pytest
 
 from onethrone.nemesis import generator
 from onethrone.nemesis.faults import DefaultUse, default_fault_types
-from onethrone.nemesis.pairs import DURING, FAMILIES, PAIRS, least_tried, possible_pairs
-from onethrone.nemesis.schedule import Schedule, parse
-from onethrone.nemesis.script import SUPPORTING, Context, Primary, ScenarioScript
-from onethrone.plugins.leases.nemesis.generation import lease_context
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles, usual_candidate_faults, usual_store_faults
+from onethrone.nemesis.pairs import PAIRS, least_tried, possible_pairs
+from onethrone.nemesis.script import SUPPORTING, Context, Primary
+from tests.support.nemesis_checks import check_pairs
 
 VOTERS = Context(3, default_fault_types(DefaultUse.SERVERS | DefaultUse.DURABLE), SUPPORTING, detect_s=2.0)
 PRIMARY = VOTERS._replace(servers=2, primary=Primary(coordinators=3), detect_s=20.0)
-ROLES = LeaseRoles(1, 3, usual_store_faults(), usual_candidate_faults())
-LEASE = lease_context(ROLES, 4.0)
 
 
-@pytest.mark.parametrize("context", [VOTERS, PRIMARY, LEASE], ids=["voters", "primary", "lease"])
+@pytest.mark.parametrize("context", [VOTERS, PRIMARY], ids=["voters", "primary"])
 def test_each_possible_pair_is_a_valid_schedule_of_two_faults_in_its_order(context: Context) -> None:
-    script = ScenarioScript(random.Random(1), context)
-    for pair in map(PAIRS.__getitem__, possible_pairs(context)):
-        first, second = faults = pair.scenario.generate(script)
-        for fault, aim in ((first, pair.first), (second, pair.second)):
-            assert fault.type in {template.type for template in FAMILIES[aim.family].variants}
-        assert (second.at_s < first.at_s + (first.for_s or 0)) == (pair.order == DURING), pair.name
-        assert (second.targets == f"@{first.id}") == (pair.second.role == "same")
-        end_s = second.at_s + (second.for_s or 0) + 1
-        parse(Schedule.fault_phase_only(faults, servers=context.servers, end_s=end_s).to_json())
+    check_pairs(context)
 
 
 def test_only_the_available_fault_types_roles_and_limits_make_a_pair_possible() -> None:
@@ -58,30 +46,8 @@ def test_a_long_default_run_gets_to_the_pairs_after_its_scenarios() -> None:
     assert {"stale-voter", "split-vote", "snapshot"} <= set(names[:first_pair])
 
 
-def test_the_pairs_of_a_lock_test_use_the_roles_and_fault_types_that_it_has() -> None:
-    possible = possible_pairs(LEASE)
-    assert "clock-coordinators-with-partition-leader" in possible
-    assert "clock-leader-with-partition-same" not in possible
-    assert not any("coordinators" in name for name in possible_pairs(lease_context(ROLES._replace(stores=0), 4.0)))
-    faults = PAIRS["pause-leader-with-crash-others"].scenario.generate(ScenarioScript(random.Random(1), LEASE))
-    assert [fault.targets for fault in faults] == ["working", "candidates except @s1"]
-
-
-def test_a_lock_test_begins_with_pairs_that_hit_the_holder() -> None:
-    for name in least_tried(possible_pairs(LEASE), {}, random.Random(1), 16):
-        assert "leader" in (PAIRS[name].first.role, PAIRS[name].second.role)
-
-
 def test_a_primary_begins_with_pairs_that_force_a_decision_about_it() -> None:
     first = map(PAIRS.__getitem__, least_tried(possible_pairs(PRIMARY._replace(servers=3)), {}, random.Random(1), 20))
     roles = {(pair.first.role, pair.second.role) for pair in first}
     assert {("follower", "leader"), ("coordinators", "leader"), ("leader", "leader")} <= roles
     assert ("follower", "same") not in roles
-
-
-def test_a_pair_keeps_the_holder_partitioned_or_paused_until_its_lease_has_expired() -> None:
-    script = ScenarioScript(random.Random(1), LEASE)
-    for pair in map(PAIRS.__getitem__, possible_pairs(LEASE)):
-        if pair.second.family in ("partition", "pause"):
-            _, second = pair.scenario.generate(script)
-            assert ((second.for_s or 0) > LEASE.detect_s, second.until) == (True, "converged"), pair.name

@@ -13,29 +13,11 @@ from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.schedule_cursor import START, STOP, entries
 from onethrone.nemesis.targets import ClusterView
-from onethrone.plugins.leases.nemesis.view import CandidateView
+from tests.support.nemesis_checks import record
 
 HOSTS = ("n1", "n2", "n3", "n4", "n5")
 EMPTY = Schedule.fault_phase_only(servers=5, seed=1)
 LED = ClusterView(HOSTS, leader="n1")
-LEASED = CandidateView(HOSTS, leader="n1", candidates=("n4", "n5"), working=("n4",), waiting=("n5",))
-
-
-def record(view: ClusterView, *steps: str, chosen: list[tuple[str, ...]] | None = None) -> Schedule:
-    """Steps are "kill TARGETS", "stop ID", or "leader HOST".  All are at one instant.  `chosen` gets the hosts."""
-    recording, count = Recording(EMPTY), 0
-    for verb, _, argument in (step.partition(" ") for step in steps):
-        if verb == "leader":
-            view = replace(view, leader=argument)
-        elif verb == "stop":
-            recording.stop(argument, 1.0)
-        else:
-            count += 1
-            resolved = recording.resolve(FaultSpec(f"f{count}", verb, 0.0, 1.0, argument), view)
-            recording.start(resolved.fault, 1.0, resolved.targets)
-            if chosen is not None:
-                chosen.append(resolved.targets)
-    return parse(recording.schedule(1.0).to_json())
 
 
 @pytest.mark.parametrize(
@@ -52,9 +34,6 @@ def record(view: ClusterView, *steps: str, chosen: list[tuple[str, ...]] | None 
         (LED, ["kill n2, n3, n4, n5", "pause n3"], ["followers", "@f1.2"]),
         (LED, ["pause all", "kill n1"], ["all", "leader"]),
         (replace(LED, observers=frozenset({"n5"})), ["kill n5"], ["observer"]),
-        (LEASED, ["kill n4", "kill n5"], ["working", "waiting except @f1"]),
-        (LEASED, ["kill n1", "stop f1", "kill n2"], ["store-leader", "voter except store-leader"]),
-        (LEASED, ["pause n4, n5", "kill n4", "kill n1, n2, n3"], ["candidates", "working", "store"]),
     ],
 )
 def test_hosts_become_roles_and_references(view: ClusterView, steps: list[str], targets: list[str]) -> None:

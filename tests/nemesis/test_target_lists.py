@@ -13,18 +13,10 @@ from onethrone.nemesis.limits import Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import WAIT, ScheduleCursor
 from onethrone.nemesis.targets import ClusterView, pick, rng_of
-from onethrone.plugins.leases.nemesis.view import CandidateView
+from tests.support.nemesis_checks import kills
 
 HOSTS = ("n1", "n2", "n3", "db-4")
 VIEW = ClusterView(HOSTS, leader="n2", aimed={"f1": ("n3", "n1"), "f2": ("n2",)})
-
-
-def kills(*targets: str) -> Schedule:
-    """Faults f1, f2, ... that overlap."""
-    faults = tuple(FaultSpec(f"f{number}", "kill", number, 10.0, text) for number, text in enumerate(targets, 1))
-    return Schedule(
-        seed=1, servers=3, duration_s=40.0, warm_up_s=1.0, majority_at_s=20.0, full_recovery_at_s=30.0, faults=faults
-    )
 
 
 @pytest.mark.parametrize(
@@ -94,20 +86,6 @@ def test_a_reference_needs_a_fault_with_one_set_of_targets(first: FaultSpec, err
     schedule = kills("leader", "@f1")
     with pytest.raises(ScheduleError, match=error):
         parse(replace(schedule, faults=(first, schedule.faults[1])).to_json())
-
-
-def test_hosts_and_words_for_a_lease_are_found_inside_lists() -> None:
-    schedule = kills("leader, n4", "all except working and host:n1")
-    assert schedule.unknown_hosts(("n1", "n2", "n3")) == [
-        ("f1", "targets", "unknown host 'n4'; the hosts are: n1, n2, n3")
-    ]
-    assert schedule.unknown_hosts(("n1", "n4")) == []
-    assert [(wrong.fault, wrong.message.split()[0]) for wrong in schedule.missing_roles(3, 0)] == [("f2", "working")]
-
-
-def test_a_reference_exposes_only_the_role_of_its_fault() -> None:
-    schedule = kills("working", "@f1")
-    assert schedule.hosts_exposed("kill", CandidateView(HOSTS, candidates=("n2", "n3"))) == {"n2", "n3"}
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,6 @@ from onethrone.nemesis import generator
 from onethrone.nemesis.faults import default_fault_types
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.script import Context
-from onethrone.plugins.leases.nemesis.generation import lease_context
-from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 
 
 def generate(
@@ -25,11 +23,6 @@ def generate(
     """A schedule of these fault types, or of the default ones.  `context` has further fields of `Context`."""
     cluster = Context(servers, fault_types or default_fault_types(), **context)
     return generator.generate(seed, cluster, duration_s, chosen=chosen, chosen_fault_types=fault_types)
-
-
-def generate_for_lease(seed: int, roles: LeaseRoles, duration_s: float, **context: Any) -> Schedule:
-    """A schedule for a lease test with a lease of 4 s.  `context` has further fields of `Context`."""
-    return generator.generate(seed, lease_context(roles, 4.0)._replace(**context), duration_s)
 
 
 def check_chosen_scenario(name: str, context: Context) -> None:

@@ -31,6 +31,7 @@ from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.systems import registry
 from onethrone.harness.util.formats import durations
+from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
 from onethrone.parts import encode
 
@@ -122,11 +123,12 @@ def _forecast_target(plan: CampaignPlan, target: Target, runs: int, run_s: float
 def _uncommon_fault_types(run: Plan, fault_types: set[str]) -> list[str]:
     """Returns those of `fault_types` that typical hosts could not inject in this run."""
     system = system_of(run)
+    run = run.replace(plugins=(*(run.plugins or ()), *plugins_naming(fault_types)))
     expected = run_schedule.expected_capabilities(run, system)
     capabilities = {host: expected[host] for host in host_names(run)}
     return [
         fault_type
-        for fault_type in run_schedule.impossible_fault_types(system, capabilities)
+        for fault_type in run_schedule.impossible_fault_types(system, capabilities, plugins_of(run, system))
         if fault_type in fault_types
     ]
 

@@ -388,7 +388,8 @@ def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capab
         platform_traits(plan),
     )
     if platform.default_fault_types is not None:
-        return impossible | dict(platform.unsupported_faults)
+        known = fault_types_of(plugins_of(plan, system))  # an unused plug-in must not show up in the history
+        return {name: why for name, why in {**impossible, **platform.unsupported_faults}.items() if name in known}
     return {name: impossible[name] for name in schedule_rules(plan, system).usual_fault_types() if name in impossible}
 
 

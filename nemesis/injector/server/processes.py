@@ -377,7 +377,7 @@ class ServerProcess:
     def _filter_is_to_blame(self) -> bool:
         """Returns True, and sends `filter-failed`, if our seccomp filter may have caused an exit.
 
-        Returns False for a lease candidate (a server with `restart_s`), because its exits never fail a run.
+        Returns False for a server with `restart_s`, because its exits never fail a run.
         """
         if self.syncs is None or self.definition.get("restart_s") is not None:
             return False
@@ -411,7 +411,7 @@ class ServerProcess:
     def _on_supervisor_exit(self, code: int | None) -> None:
         """Reports that the sync supervisor died, and kills the server, which can no longer sync.
 
-        Only a lease candidate (a server with `restart_s`) is restarted. Otherwise it would be blamed for not taking
+        Only a server with `restart_s` is restarted. Otherwise it would be blamed for not taking
         over.
         """
         self._notify("syncs-failed", server=self.name, code=code)

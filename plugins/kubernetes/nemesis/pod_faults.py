@@ -27,12 +27,15 @@ _UNSUPPORTED_BY_REASON = {
 }
 UNSUPPORTED_ON_PODS = {name: why for why, names in _UNSUPPORTED_BY_REASON.items() for name in names}
 """The fault types that no pod supports, each with the reason."""
-UNSUPPORTED_ON_EXTERNAL = {
-    name: "the API server and the pods of other namespaces support only partition, refuse and flap"
-    for name in FAULT_TYPES
-    if name not in ("partition", "refuse", "flap")
-} | UNSUPPORTED_ON_PODS
-"""The same for a coordinator outside the namespace under test. Only the pods under test can block its packets."""
+
+
+def unsupported_on_external() -> dict[str, str]:
+    """Returns the fault types that a coordinator outside the namespace under test rules out, each with the reason.
+
+    Only the pods under test can block its packets.
+    """
+    why = "the API server and the pods of other namespaces support only partition, refuse and flap"
+    return {name: why for name in FAULT_TYPES if name not in ("partition", "refuse", "flap")} | UNSUPPORTED_ON_PODS
 
 
 class PodTraits(NamedTuple):
@@ -55,11 +58,11 @@ class PodTraits(NamedTuple):
     @property
     def unsupported(self) -> dict[str, str]:
         """The fault types that cannot be injected into the members, each with the reason."""
-        reasons = dict(UNSUPPORTED_ON_PODS)
+        reasons = UNSUPPORTED_ON_PODS.copy()
         if not self.is_disposable:
             reasons["load"] = "it would leave thousands of test values in your namespace"
         if self.has_external:  # a network fault may involve the links of any host
-            reasons |= {name: why for name, why in UNSUPPORTED_ON_EXTERNAL.items() if FAULT_TYPES[name].shaped}
+            reasons |= {name: why for name, why in unsupported_on_external().items() if FAULT_TYPES[name].shaped}
         return reasons
 
     @property

@@ -24,7 +24,7 @@ from onethrone.plugins.kubernetes.cluster import coordinators, traits
 from onethrone.plugins.kubernetes.cluster.pods import dns_names
 from onethrone.plugins.kubernetes.cluster.startup import SelectedPods
 from onethrone.plugins.kubernetes.injector.pods import COMMAND as POD_COMMAND
-from onethrone.plugins.kubernetes.nemesis.pod_faults import UNSUPPORTED_ON_EXTERNAL, PodTraits
+from onethrone.plugins.kubernetes.nemesis.pod_faults import PodTraits, unsupported_on_external
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.runs import leader_watch
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
@@ -60,7 +60,7 @@ class PodSystem(AttachedSystem):
         if spec.startup.name in self._running:
             return super()._service(spec)
         # An application runs in a pod of our own. Any other service stands for something outside the namespace.
-        unsupported = self._pod_traits.unsupported if spec.startup.after_leader else UNSUPPORTED_ON_EXTERNAL
+        unsupported = self._pod_traits.unsupported if spec.startup.after_leader else unsupported_on_external()
         return replace(spec, unsupported_faults={**spec.unsupported_faults, **self._unknown_faults(), **unsupported})
 
     def _unsupported_anywhere(self) -> dict[str, str]:

@@ -45,7 +45,8 @@ def usual_store_faults(plugins: Collection[str] = ()) -> list[str]:
 
 
 def usual_candidate_faults(plugins: Collection[str] = ()) -> list[str]:
-    """Returns the default fault types for candidates. They have no data, and no lease is safe against a wrong clock."""
+    """Returns the default fault types for candidates, which have no data directory."""
+    # Whether a clock fault works on a candidate is not known until the candidate is running.
     return [name for name in usual_store_faults(plugins) if name not in ("clock", "disk-slow")]
 
 

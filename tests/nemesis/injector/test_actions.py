@@ -14,11 +14,15 @@ from onethrone.nemesis.injector.host_code import HostCode
 from onethrone.nemesis.injector.operations import HostOperations
 
 
+class Nap(PauseAction):
+    do = "pause"
+
+
 def test_an_incomplete_action_is_refused_and_so_is_a_second_one_for_a_request() -> None:
     with pytest.raises(TypeError, match="the action Idle does not define do, apply, undo"):
         type("Idle", (Action,), {})
     with pytest.raises(TypeError, match="PauseAction and Nap both handle 'pause'"):
-        HostCode(actions=(type("Nap", (PauseAction,), {"do": "pause"}),)).all_actions()
+        HostCode(actions=(Nap,)).all_actions()
     assert ACTIONS["pause"] is PauseAction
 
 

@@ -99,4 +99,5 @@ def test_a_fault_on_an_application_that_does_not_exist_hits_nothing(fault_type: 
 
 @pytest.mark.parametrize("name", CLIENT_SCENARIOS)
 def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
-    check_chosen_scenario(name, BEHIND_PROXY if name == "restarted-proxy" else VOTERS._replace(servers=5))
+    route = ApplicationRoute(proxies=("lb",) if name == "restarted-proxy" else ())
+    check_chosen_scenario(name, with_application(VOTERS._replace(servers=5), route))

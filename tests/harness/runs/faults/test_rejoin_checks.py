@@ -16,12 +16,9 @@ from onethrone.harness.replay.run import replay_run
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.faults.rejoin_checks import RejoinChecks
-from onethrone.harness.runs.scheduling.run_schedule import usable_capabilities
-from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, Node, Profile, Timing
+from onethrone.harness.systems.interface import Profile, Timing
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.nemesis.faults import FAULT_TYPES, Request
-from onethrone.plugins.attach.system import AttachedSystem, ConfiguredServers, RunningServer
+from onethrone.nemesis.faults import Request
 from tests.support.injectors import wait_for
 
 DEADLINE_S = 240
@@ -49,20 +46,6 @@ def test_a_server_that_serves_keeps_its_data_and_an_absent_one_is_repaired_after
         monitor.faults_in_force = False
         assert wait_for(lambda: decisions.get("n2"), "a decision on n2") == "repair"
         checks.stop()
-
-
-def test_the_data_of_attached_servers_is_out_of_reach() -> None:
-    nodes = Ensemble({"n1": Node("n1", 1, "10.42.0.1", "/run/onethrone")})
-    theirs = RunningServer("n1", "theirs", 2, ("java",), frozenset(), str.encode, lambda *_: "", ["cat"], list, {})
-    ours = registry.create("zookeeper", None, nodes)
-    for system, is_refused in (
-        (ours, False),
-        (AttachedSystem(ours, nodes, {"n1": theirs}, ConfiguredServers(None, {"n1": 1}, {})), True),
-    ):
-        reasons = usable_capabilities({"n1": {}}, system)["n1"]
-        assert {
-            bool(reasons[fault_type.needs]) for fault_type in FAULT_TYPES.values() if fault_type.permanent_damage
-        } == {is_refused}
 
 
 @pytest.mark.lab

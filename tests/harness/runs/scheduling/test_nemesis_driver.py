@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from onethrone.checker.history import Op, read
 from onethrone.checker.live.recovery_conditions import PendingRestarts
 from onethrone.harness.hosts.injector_client import InjectorAnswer
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.phases.faults import _show_time_left
@@ -566,7 +566,9 @@ def test_a_long_wait_replaces_the_time_left(
     schedule = replace(Schedule.fault_phase_only([fault], servers=3, end_s=0.1), limit_s=600)
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress()
     monitor, addresses = ClusterMonitor(record, HOSTS, (), progress), dict.fromkeys(HOSTS, ("127.0.0.1",))
-    context: Any = SimpleNamespace(progress=progress, plan=Plan())
+    context: Any = SimpleNamespace(
+        progress=progress, plan=Plan(), system=system_of(Plan().with_key("hosts.make", "lab:3"))
+    )
     work: Any
     with _show_time_left(context, schedule) as work:
         NemesisDriver(schedule, lambda orders, _: yes(orders), addresses, record, monitor, progress, watch=watch).run()

@@ -16,7 +16,6 @@ from typing import Any
 import pytest
 
 from onethrone.nemesis.injector.server.process_tree import HELPER_MARK
-from onethrone.plugins.system_files import commands_on_host
 from tests.support.injectors import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 pytestmark = pytest.mark.lab
@@ -354,7 +353,6 @@ def test_a_daemon_ends_when_its_server_exits(one: Ensemble) -> None:
 
 
 def test_faults_spare_helpers_and_strangers_and_the_end_spares_only_strangers(one: Ensemble) -> None:
-    assert HELPER_MARK == commands_on_host.HELPER_MARK
     stranger = one.sh("n1", "setsid sleep 4714 > /dev/null 2>&1 & echo $!")
     start_with(one, f"python3 -c {shlex.quote(HELPER)}; {ESCAPES['own session']}")
     for do in ("pause", "kill"):

@@ -14,7 +14,8 @@ from onethrone.plugins.leases.nemesis import lease_scenarios
 from onethrone.plugins.leases.nemesis.generation import default_lease_limit_s, lease_context
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles, usual_store_faults
 from onethrone.plugins.leases.nemesis.view import CandidateView
-from tests.support.generated_schedules import check_chosen_scenario, generate_for_lease
+from tests.plugins.leases.generated_schedules import generate_for_lease
+from tests.support.generated_schedules import check_chosen_scenario
 
 STORES, CANDIDATES = ("s1", "s2", "s3"), ("c1", "c2", "c3", "c4")
 VIEW = CandidateView(
@@ -90,8 +91,8 @@ def test_shapes_of_few_links_hit_those_to_the_store() -> None:
 def test_max_down_counts_each_role_by_itself() -> None:
     limits = Limits(max_down=1)
     partition = [{"drops": {"s1": ["c1"], "c1": ["s1"]}}]
-    assert not limits.refuse(["s1", "c1"], partition, down={"s2"}, candidates=CANDIDATES), "the link counts against c1"
-    refusal = limits.refuse(["c1"], partition, down={"c2"}, candidates=CANDIDATES)
+    assert not limits.refuse(["s1", "c1"], partition, down={"s2"}, dependents=CANDIDATES), "the link counts against c1"
+    refusal = limits.refuse(["c1"], partition, down={"c2"}, dependents=CANDIDATES)
     assert refusal is not None
     assert refusal.startswith("c1 and c2 would be down")
     faults = [

@@ -15,7 +15,7 @@ from onethrone.nemesis.faults import resolve
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles
 from onethrone.plugins.leases.nemesis.view import CandidateView
 from onethrone.plugins.leases.systems import stores
-from tests.support.generated_schedules import generate_for_lease
+from tests.plugins.leases.generated_schedules import generate_for_lease
 from tests.support.outputs import command
 from tests.support.paths import ROOT
 
