@@ -155,7 +155,9 @@ class WithServices:
 
     def __init__(self, system: System, hosts: Sequence[str]) -> None:
         self._system = system
-        only_servers = {name: ONLY_SERVERS for name, fault_type in FAULT_TYPES.items() if not fault_type.hits_services}
+        # Iterating loads the fault types of all plug-ins, which a run without services does not need.
+        fault_types = FAULT_TYPES if hosts else {}
+        only_servers = {name: ONLY_SERVERS for name, fault_type in fault_types.items() if not fault_type.hits_services}
         self._services = {
             host: replace(spec, unsupported_faults={**spec.unsupported_faults, **only_servers})
             for host, spec in zip(hosts, system.profile().services, strict=False)

@@ -163,7 +163,7 @@ def _packing() -> Packing:
 
 
 def _schedules() -> ScenarioSet:
-    from onethrone.plugins.applications.nemesis.extension import ApplicationSchedules
+    from onethrone.plugins.applications.schedules import ApplicationSchedules
 
     return ApplicationSchedules()
 

@@ -176,7 +176,7 @@ def _packing() -> Packing:
 
 
 def _schedules() -> ScenarioSet:
-    from onethrone.plugins.kubernetes.nemesis.extension import PodSchedules
+    from onethrone.plugins.kubernetes.schedules import PodSchedules
 
     return PodSchedules()
 

@@ -190,7 +190,7 @@ def _system_inputs() -> SystemInputs:
 
 
 def _schedules() -> ScenarioSet:
-    from onethrone.plugins.leases.nemesis.extension import LeaseSchedules
+    from onethrone.plugins.leases.schedules import LeaseSchedules
 
     return LeaseSchedules()
 

@@ -14,7 +14,7 @@ import msgspec
 
 from onethrone.harness.reproduce.shrink.search import SIMPLE_SHAPES, SIMPLE_TARGETS, Search, non_default, rank
 from onethrone.harness.simulator.parameters import SimulationParameters
-from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
+from onethrone.nemesis.faults import CORE_FAULT_TYPES, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.membership_validation import impossible, voters_to_keep
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 from onethrone.nemesis.schedule_cursor import timed
@@ -290,7 +290,9 @@ def fault_types(schedule: Schedule, id_: str) -> Steps:
     if FAULT_TYPES[old.type].changes_members or selects_clients(old.targets):
         return
     simpler = [
-        fault_type for fault_type in FAULT_TYPES.values() if fault_type.simplicity < FAULT_TYPES[old.type].simplicity
+        fault_type
+        for fault_type in CORE_FAULT_TYPES.values()
+        if fault_type.simplicity < FAULT_TYPES[old.type].simplicity
     ]
     for fault_type in sorted(simpler, key=lambda fault_type: fault_type.simplicity):
         if all(param.optional for param in fault_type.params.values()):
