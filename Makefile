@@ -33,7 +33,7 @@ ON_REQUEST := attach or benchmark or catalog or compose or faults or incidents o
 QUICK_SNAPSHOTS := tests/snapshots/test_commands.py tests/snapshots/test_histories.py::test_basic
 
 test: $(TOOLS) host-packages ## Run lint, type checks, unit tests and end-to-end tests; needs no more packages than `make run`
-	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest pytest-snapshots \
+	@$(MAKE) --jobs=4 --keep-going check pytest-lab pytest-core pytest-others pytest-snapshots \
 		MYPY_ARGS='-p onethrone' SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy on the tests
@@ -62,10 +62,11 @@ FOLDERS = $(shell $(BIN)/python -c 'import onethrone; print(*onethrone._FOLDERS)
 PACKAGES = $(FOLDERS) $(patsubst %/__init__.py,%,$(wildcard $(FOLDERS:%=%/*/__init__.py))) onethrone
 
 coverage: PYTEST = $(BIN)/coverage run -m pytest $(PYTEST_ARGS)
-coverage: $(TOOLS) host-packages test-packages image ## Report line coverage by package for the tests in `make test-all`; use Python 3.14
+coverage: MARKERS = not ($(ON_REQUEST))
+coverage: $(BYTECODE) host-packages test-packages image ## Report line coverage by package for the tests in `make test-all`; use Python 3.14
 	rm -rf build/coverage
 	@status=0; \
-	$(MAKE) pytest PYTEST='$(PYTEST)' MARKERS='not ($(ON_REQUEST))' || status=1; \
+	$(PYTEST) $(ON_LAB) & nice -n 5 $(PYTEST) $(NOT_ON_LAB) || status=1; wait $$! || status=1; \
 	$(BIN)/coverage combine --quiet && rm -f build/coverage/data.* && $(MAKE) coverage-report && exit $$status
 
 coverage-report:
@@ -128,16 +129,24 @@ recordings: $(TOOLS) host-packages test-packages ## Re-record the runs that the 
 # half: with four runs on hosts at once on two cores, some servers miss their deadlines.
 TESTERS ?= 3
 # xdist would leave the files with the fewest tests to the end, and many of those take the longest.
-PARALLEL = -n $(TESTERS) --dist loadfile --no-loadscope-reorder --durations=10
+PARALLEL = --dist loadfile --no-loadscope-reorder --durations=10
+ON_LAB = $(PARALLEL) -n $(TESTERS) -m 'lab and ($(MARKERS))'
+NOT_ON_LAB = $(PARALLEL) -n $$((($(TESTERS) + 1) / 2)) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
+# Each half has two parts, and each test is in one of them: the core's tests run only without the plug-ins' folders.
+PYTEST_CORE = tools/without-plugins $(PYTEST_ARGS)
+PYTEST_OTHERS = $(PYTEST) --part=others
 
 pytest:
-	@$(MAKE) --jobs=2 --keep-going pytest-lab pytest-rest
+	@$(MAKE) --jobs=3 --keep-going pytest-lab pytest-core pytest-others
 
 pytest-lab: $(BYTECODE)
-	$(PYTEST) $(PARALLEL) -m 'lab and ($(MARKERS))'
+	$(PYTEST_CORE) $(ON_LAB); status=$$?; $(PYTEST_OTHERS) $(ON_LAB) && exit $$status
 
-pytest-rest: $(BYTECODE)
-	nice -n 5 $(PYTEST) $(PARALLEL) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
+pytest-core: $(BYTECODE)
+	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
+
+pytest-others: $(BYTECODE)
+	nice -n 6 $(PYTEST_OTHERS) $(NOT_ON_LAB)
 
 # In a process of their own, because other tests leave state behind that changes the output, such as click's cached --help.
 pytest-snapshots: $(BYTECODE)

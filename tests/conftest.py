@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests import parts
+
 if TYPE_CHECKING:
     from tests.support.ensembles import Servers
 
@@ -24,6 +26,15 @@ settings.register_profile("onethrone", settings.get_profile("random"), derandomi
 settings.load_profile("onethrone")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--part", choices=("core", "others"), help="Run only the tests without plug-ins, or the others.")
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    if session.config.getoption("part", None) == "core":
+        parts.refuse_plugins()
+
+
 def pytest_configure() -> None:
     """Tests interrupt commands, which would inherit an ignored signal from `nohup make test &`."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -34,13 +45,18 @@ def pytest_configure() -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """The processes that run only tests on a lab need not import the other three quarters of the files."""
+    if parts.can_ignore(collection_path, config.getoption("part", None)):
+        return True
     if config.option.markexpr.startswith("lab and (") and collection_path.match("test_*.py"):
         return "mark.lab" not in collection_path.read_text(encoding="utf-8") or None
     return None
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Start two long files first.  In alphabetical order they come last, and the other processes would sit idle."""
+def pytest_collection_modifyitems(items: list[pytest.Item], config: pytest.Config) -> None:
+    if part := config.getoption("part", None):
+        config.hook.pytest_deselected(items=[item for item in items if parts.part_of(item) != part])
+        items[:] = [item for item in items if parts.part_of(item) == part]
+    # Start two long files first.  In alphabetical order they come last, and the other processes would sit idle.
     long_files = ("tests/test_package.py", "tests/test_pytest_plugin.py")
     items.sort(key=lambda item: not item.nodeid.startswith(long_files))
 

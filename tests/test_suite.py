@@ -8,6 +8,7 @@ import tomllib
 
 import pytest
 
+from tests import parts
 from tests.support.paths import PRODUCT, ROOT, TESTS
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
@@ -19,10 +20,16 @@ def test_helpers_are_not_imported_from_test_files() -> None:
     assert {file: lines for file, lines in imports.items() if lines} == {}
 
 
-def test_no_helper_marks_a_test_as_needing_a_lab() -> None:
+@pytest.mark.parametrize(("marker", "reader"), [("mark.lab", "conftest.py"), ("needs_plugins", "parts.py")])
+def test_no_helper_sets_a_marker_by_which_files_are_ignored(marker: str, reader: str) -> None:
     """`pytest_ignore_collect` looks for the marker in the test's own file, and would leave such a test out."""
     helpers = [file for file in TESTS.rglob("*.py") if not file.match("test_*.py")]
-    assert [file for file in helpers if "mark.lab" in file.read_text(encoding="utf-8")] == [TESTS / "conftest.py"]
+    assert [file for file in helpers if marker in file.read_text(encoding="utf-8")] == [TESTS / reader]
+
+
+def test_the_part_without_plugins_refuses_to_run_with_them() -> None:
+    with pytest.raises(pytest.UsageError, match=r"found the plug-ins .*etcd"):
+        parts.refuse_plugins()
 
 
 @pytest.mark.parametrize("package", PRODUCT)
@@ -34,7 +41,7 @@ def test_folders_of_tests_mirror_the_packages(package: str) -> None:
 def test_the_makefile_gives_every_marker_a_tier() -> None:
     markers = {line.partition(":")[0] for line in PROJECT["tool"]["pytest"]["ini_options"]["markers"]}
     tiers = re.findall(r"^(?:EXTRA|ON_REQUEST) := (.*)", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE)
-    assert {"lab", *" or ".join(tiers).split(" or ")} == markers
+    assert {"lab", "needs_plugins", *" or ".join(tiers).split(" or ")} == markers
 
 
 def test_the_workflow_runs_every_suite_that_a_shared_machine_can() -> None:

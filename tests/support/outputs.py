@@ -9,8 +9,6 @@ import pytest
 from markupsafe import Markup
 
 from onethrone.harness.cli.commands import main
-from onethrone.plugins.serve.server import serving
-from tests.support.serving import get
 
 VALID_BY_WORD = {"passed": True, "failed": False, "inconclusive": "unknown"}
 HEADLINE_BY_WORD = {"passed": "PASSED", "failed": "FAILED", "inconclusive": "INCONCLUSIVE"}
@@ -50,6 +48,9 @@ def assert_pages_show(folder: Path, word: str, sentence: str, served: str) -> No
     shown, *_ = texts('<span class="sentence">.*?</span>', page) or texts('<span id="verdict">.*?</h1>', page)
     assert letters(shown)
     assert letters(shown) in letters(sentence)
+    from onethrone.plugins.serve.server import serving
+    from tests.support.serving import get
+
     with serving(folder.parent.parent) as server:
         table = get(server, "/").body
     assert texts('<td class="verdict">.*?</td>', table) == [word]

@@ -6,7 +6,7 @@ import onethrone
 
 PRODUCT = onethrone._FOLDERS
 CORE = tuple(folder for folder in PRODUCT if folder != "plugins")
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).parents[2]  # not resolved, because tools/without-plugins runs in a copy made of links
 TESTS = ROOT / "tests"
 HISTORIES = TESTS / "histories"
 SCHEDULES = TESTS / "schedules"
