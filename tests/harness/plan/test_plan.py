@@ -18,7 +18,6 @@ from onethrone.harness.plan.options import EnsemblePlan, NemesisPlan
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem, line_of
-from onethrone.plugins.zookeeper.release import ReleaseSettings
 
 TOY = "tests.toys.claimant:Claimant"
 
@@ -160,7 +159,10 @@ def test_paths_in_a_plan_are_relative_to_its_own_folder(tmp_path: Path) -> None:
     assert plan.nemesis.schedule == str(tmp_path / "schedule.json")
 
 
+@pytest.mark.needs_plugins
 def test_the_settings_of_a_system_stand_in_its_own_table(tmp_path: Path) -> None:
+    from onethrone.plugins.zookeeper.release import ReleaseSettings
+
     plan = load(write(tmp_path, "[system.zookeeper]\ntick_ms = 200\n"))
     assert (plan.system, plan.system_settings) == ("zookeeper", ReleaseSettings(tick_ms=200))
 

@@ -9,14 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness import UsageError
 from onethrone.harness.plan import run_length
-from onethrone.harness.plan.hosts import HostsPlan
-from onethrone.harness.plan.schema import Plan, ensemble_of, system_of
+from onethrone.harness.plan.schema import system_of
 from onethrone.harness.systems import registry
-from onethrone.plugins.attach.plan import AttachPlan
-from onethrone.plugins.attach.system import AttachedSystem, ConfiguredServers
-from onethrone.plugins.zookeeper.release import SERVER_NAMES, ReleaseSettings
 from tests.harness.plan.planning import planned
 from tests.support.outputs import command
 
@@ -118,16 +113,6 @@ def test_a_setting_beyond_every_range_is_named(capsys: Capture, system: str, set
     write_booted_compose_file(system, settings)
     code, _, err = command(capsys, "run", "--dry-run", "--system", "booted.toml")
     assert (code, f"the servers' {cause}, which is outside" in err) == (254, True), err
-
-
-def test_attached_servers_are_checked_by_their_own_settings() -> None:
-    plan = Plan(system="zookeeper", hosts=HostsPlan(names=("a", "b", "c"))).replace(attach=AttachPlan(unit="zookeeper"))
-    ensemble, settings = ensemble_of(plan), ReleaseSettings(sync_limit=900)
-    configured = ConfiguredServers(settings, {}, {}, setting_names=SERVER_NAMES)
-    system = AttachedSystem(registry.create("zookeeper", settings, ensemble), ensemble, {}, configured)
-    run_length.refuse_if_too_slow(plan, system_of(plan))
-    with pytest.raises(UsageError, match="and syncLimit is 900"):
-        run_length.refuse_if_too_slow(plan, system)
 
 
 @pytest.mark.slow

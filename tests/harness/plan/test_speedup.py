@@ -19,8 +19,6 @@ from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import registry
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.attach.plan import AttachPlan
-from onethrone.plugins.leases.systems.parts import lease_time_s
 from tests.harness.plan.planning import planned, run_op
 from tests.support.paths import ROOT
 
@@ -75,7 +73,10 @@ def test_the_simulator_repeats_a_fast_run_at_its_speed() -> None:
     assert settings_from_plan(planned(system="onethrone", speedup=5)).tick_ms == 100
 
 
+@pytest.mark.needs_plugins
 def test_a_speedup_that_the_system_does_not_allow_is_refused(tmp_path: Path) -> None:
+    from onethrone.plugins.attach.plan import AttachPlan
+
     with pytest.raises(UsageError, match="election_ms is 500, and cannot be less than 100; use a speedup of at most 5"):
         planned(settings={"election_ms": 500}, speedup=6)
     with pytest.raises(UsageError, match="is declared as a timeout"):
@@ -84,8 +85,11 @@ def test_a_speedup_that_the_system_does_not_allow_is_refused(tmp_path: Path) -> 
     assert "cannot reconfigure running servers" in str(*speedup.problems(attached))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_file_names_its_timeouts_and_whole_numbers_stay_whole(tmp_path: Path) -> None:
+    from onethrone.plugins.leases.systems.parts import lease_time_s
+
     plan = planned(system=thing(tmp_path, "election_ms = 100, retry_s = 0.25"), speedup=3)
     assert system_of(plan).server("n1").shell_commands["start"] == "exec thing --timeout 333 --retry 0.666667"
     assert speedup.fastest(plan) == 8
@@ -100,7 +104,10 @@ def test_a_wrong_timeout_in_a_file_is_named(tmp_path: Path, entry: str) -> None:
         planned(system=thing(tmp_path, entry))
 
 
+@pytest.mark.needs_plugins
 def test_a_lease_is_shortened_only_for_a_candidate_that_reads_it(tmp_path: Path) -> None:
+    from onethrone.plugins.leases.systems.parts import lease_time_s
+
     script = tmp_path / "app.py"
     options: OptionValues = {"store": "etcd", "candidate": f"python3 {script}", "lease_time_s": 10, "speedup": 5}
     script.write_text("LEASE_S = 10")

@@ -11,7 +11,6 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import thresholds
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import low_thresholds, system_of
-from onethrone.plugins.attach.plan import AttachPlan
 from tests.harness.plan.planning import planned, run_op
 
 THING = """
@@ -54,7 +53,10 @@ def test_what_the_user_chose_stays(settings: dict[str, Any], lowered: str, write
     assert (list(low_thresholds(plan)), system_of(plan).profile().timing.snapshot_writes) == ([lowered], writes)
 
 
+@pytest.mark.needs_plugins
 def test_a_run_that_can_lower_nothing_is_refused(tmp_path: Path) -> None:
+    from onethrone.plugins.attach.plan import AttachPlan
+
     assert not thresholds.why_cannot_lower(planned())
     assert thresholds.why_cannot_lower(planned().replace(attach=AttachPlan(unit="etcd")))
     for entries in ("", "every = 5000"):

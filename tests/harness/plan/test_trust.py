@@ -38,9 +38,6 @@ from onethrone.harness.util.formats.toml import hints_of
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, When
 from onethrone.nemesis.schedule import Schedule
-from onethrone.plugins.bisect.bisection import BisectedRelease, Bisection
-from onethrone.plugins.bisect.versions import Installer
-from onethrone.plugins.failover_times.metrics import Failover
 from tests.support.campaign_folders import fake_campaign
 from tests.support.paths import HISTORIES
 
@@ -369,7 +366,11 @@ def test_a_resumed_copy_makes_no_links_around_itself() -> None:
     assert folders.reopen(created.path) == created
 
 
+@pytest.mark.needs_plugins
 def test_an_untrusted_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
+    from onethrone.plugins.bisect.bisection import BisectedRelease, Bisection
+    from onethrone.plugins.bisect.versions import Installer
+
     folder = run_with(system="etcd")
     installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
     releases = [BisectedRelease("1"), BisectedRelease("2")]
@@ -386,7 +387,10 @@ def test_an_untrusted_bisection_runs_its_installer_only_with_trust(onethrone: Co
     assert ran()
 
 
+@pytest.mark.needs_plugins
 def test_an_untrusted_measurement_lists_what_all_its_plans_bring(onethrone: Command) -> None:
+    from onethrone.plugins.failover_times.metrics import Failover
+
     folder = run_with(system="NAME.extra:X")
     (folder / "plans").mkdir()
     (folder / "plan.toml").rename(folder / "plans" / "1.toml")

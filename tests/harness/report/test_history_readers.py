@@ -14,14 +14,16 @@ from onethrone.harness.cli.report import report
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import explanation_of
 from onethrone.harness.runs.live_view.status import RunStatus
-from onethrone.plugins.failover_times.rounds import rounds_of
 from tests.checker.many_groups import HOSTS
 from tests.checker.random_histories import random_history
 from tests.support.group_histories import led, together
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_reports_exports_coverage_and_failover_read_every_kind_of_op(tmp_path: Path) -> None:
+    from onethrone.plugins.failover_times.rounds import rounds_of
+
     path, kinds = tmp_path / "history.jsonl", set[str]()
     for seed in range(60):
         random_history(seed).write(path)

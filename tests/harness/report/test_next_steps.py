@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gzip
-import re
 import shlex
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -22,8 +21,6 @@ from onethrone.harness.report.next_steps import known_finding, make_briefing, ne
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.timeline.timeline import Timeline
-from onethrone.plugins.bisect.versions import select_releases
-from onethrone.plugins.known_bugs.findings import known_bugs
 from tests.checker.history_builder import good
 from tests.support.paths import HISTORIES, RECORDED, ROOT
 
@@ -112,15 +109,6 @@ def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -
     assert known_finding(check(folder), timeline) is None
 
 
-def test_the_findings_are_those_of_the_docs_with_their_fixes() -> None:
-    sections = dict(re.findall(r"^## (.*)\n((?:(?!## ).*\n)*)", (ROOT / "docs/findings.md").read_text(), re.MULTILINE))
-    others = {"Other findings", "Replayed incidents", "Attempts that failed", "Overlaps that are not bugs"}
-    assert set(sections) - others == {finding.title for finding in known_bugs(["leases"])}
-    for finding in known_bugs(["leases"]):
-        assert all(fact in sections[finding.title] for fact in (*finding.fixed_in, finding.url))
-        assert f"({finding.page.removeprefix('docs/findings.md')})" in (ROOT / "docs/findings.md").read_text()
-
-
 def test_a_failure_is_tried_with_the_fix_and_shrunk_for_its_worst_impact(tmp_path: Path) -> None:
     assert commands_of(run_folder(tmp_path, "forgets-term")) == [
         "run --schedule RUN --system pysyncobj@0.3.16",
@@ -175,15 +163,6 @@ def test_a_warning_is_explained_and_can_be_shrunk(tmp_path: Path) -> None:
 
 def test_a_bare_history_can_only_be_checked() -> None:
     assert commands_of(HISTORIES / "bad-deaf-leader-stays.jsonl") == ["check RUN"]
-
-
-def test_a_range_of_releases_may_be_open() -> None:
-    assert select_releases("2..", ["1", "2", "3"]) == ["2", "3"]
-    assert select_releases("..2", ["1", "2", "3"]) == ["1", "2"]
-    with pytest.raises(UsageError, match=r"3 is the newest release.*use \.\.3"):
-        select_releases("3..", ["1", "2", "3"])
-    with pytest.raises(UsageError, match="unknown release"):
-        select_releases("3..", [])
 
 
 def no_put(ops: Iterable[Op]) -> Iterator[Violation]:

@@ -14,7 +14,6 @@ from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Node, Profile, Timing
 from onethrone.harness.systems.onethrone_system import Onethrone
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
-from onethrone.plugins.zookeeper.system import ZooKeeper
 
 THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
 
@@ -31,11 +30,14 @@ class WithoutGuarantees(Onethrone):
         return None
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("tick_ms", [1, 7, 100, 333, 500, 2000])
 @pytest.mark.parametrize(("init_limit", "sync_limit", "most_ms"), [(4, 2, 1000), (1, 9, 1), (10, 5, 60_000)])
 def test_the_deadlines_that_a_run_states_are_those_of_histories_that_state_none(
     tick_ms: int, init_limit: int, sync_limit: int, most_ms: int
 ) -> None:
+    from onethrone.plugins.zookeeper.system import ZooKeeper
+
     settings = ZooKeeperSettings(tick_ms, init_limit, sync_limit, most_ms)
     for kind in (Onethrone, ZooKeeper):
         value = run_value("x", 0, kind(settings, THREE), THREE)
@@ -95,7 +97,10 @@ def test_only_our_own_server_reports_completely_and_the_slowest_boot_counts(
     assert (value["complete_reports"], "reports_from" in value) == (complete, not complete)
 
 
+@pytest.mark.needs_plugins
 def test_what_a_system_does_not_guarantee_is_not_checked_and_the_reason_stands_beside_it() -> None:
+    from onethrone.plugins.zookeeper.system import ZooKeeper
+
     value = run_value("x", 0, ZooKeeper(ZooKeeperSettings(), THREE), THREE)
     assert value["unjudged"] == ["evidence"]
     assert "does not log the epoch" in value["why"]["evidence"]

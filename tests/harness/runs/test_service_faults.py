@@ -13,7 +13,6 @@ from onethrone import Cluster
 from onethrone.checker.history import read
 from onethrone.harness.runs.servers.store_leader import StoreLeader
 from onethrone.nemesis.targets import ClusterView, pick
-from tests.support import images
 from tests.support.lab_runs import assert_passed_unless_starved, faults, latest_run, onethrone, uncertain_reasons
 from tests.support.outputs import command
 from tests.support.paths import ROOT
@@ -107,9 +106,12 @@ fault = [
 """
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.compose
 def test_faults_reach_process_1_and_services_that_have_a_restart_policy(tmp_path: Path) -> None:
+    from tests.support import images
+
     scripts = {f"/{path.name}": path.read_text() for path in TOY.parent.glob("primary_*.py")}
     image, locks = str(images.python().derive("toy-primary", scripts).archive()), ["lock1", "lock2", "lock3"]
     commands = {name: f"python3 /primary_agent.py {name} {','.join(locks)}" for name in ("db1", "db2")}

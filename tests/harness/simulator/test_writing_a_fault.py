@@ -25,7 +25,6 @@ from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import FAULT_TYPES, DeclarationError, FaultSpec, check, default_fault_types, resolve
 from onethrone.nemesis.schedule import Schedule, parse
 from onethrone.nemesis.targets import ClusterView
-from tests.support import reference
 from tests.support.documented_fault import FAULT_TYPE_SOURCE, package_with_the_fault_type, registered_fault_type
 from tests.support.generated_schedules import generate
 from tests.support.simulated import Ensemble
@@ -100,7 +99,10 @@ def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(fault_type: 
     assert (shrunk.for_s or 0) < 4.0
 
 
+@pytest.mark.needs_plugins
 def test_an_explanation_and_the_page_on_faults_name_it(fault_type: str) -> None:
+    from tests.support import reference
+
     op = Op(0, 1, "nemesis", "ok", fault_type, resolve(FAULT, VIEW, seed=1).value("start"))
     assert "n1 is isolated from n2" in fault_clause(*Timeline.of([op]).faults.values())
     assert f"| `{fault_type}` |" in reference.updated(reference.PAGES["faults"].read_text(encoding="utf-8"))

@@ -9,7 +9,6 @@ import pytest
 
 from onethrone.harness.report.outputs.bundle import BundleError, bundle
 from onethrone.harness.report.outputs.page import ENTRY, scripts
-from onethrone.plugins.serve.app import STATIC
 from tests.support.page_scripts import LAYERS
 
 WORDS = "export const clock = (us) => `${us} µs`;\n"
@@ -97,6 +96,8 @@ def test_modules_that_do_not_fit_together_are_refused_with_the_module_and_the_li
 
 def served() -> dict[str, str]:
     """The modules of the pages of `onethrone serve`, some of which are the report's."""
+    from onethrone.plugins.serve.app import STATIC
+
     return {
         name: (resources.files(package) / "static" / name).read_text()
         for name, (package, _) in STATIC.items()
@@ -104,10 +105,13 @@ def served() -> dict[str, str]:
     }
 
 
-@pytest.mark.parametrize(
-    ("sources", "entries"), [(scripts() | LAYERS, [ENTRY, *LAYERS]), (served(), ["serve.js"])], ids=["report", "serve"]
-)
-def test_every_module_is_needed_and_uses_what_it_imports(sources: dict[str, str], entries: list[str]) -> None:
+@pytest.fixture(params=["report", pytest.param("serve", marks=pytest.mark.needs_plugins)])
+def sources(request: pytest.FixtureRequest) -> dict[str, str]:
+    return served() if request.param == "serve" else scripts() | LAYERS
+
+
+def test_every_module_is_needed_and_uses_what_it_imports(sources: dict[str, str]) -> None:
+    entries = ["serve.js"] if "serve.js" in sources else [ENTRY, *LAYERS]
     bundled = set(re.findall(r"^const \w+ = \(function (\w+)\(\) \{$", bundle(sources, *entries), re.MULTILINE))
     assert bundled == {name.replace(".", "_") for name in sources}
     for name, text in sources.items():
@@ -117,14 +121,12 @@ def test_every_module_is_needed_and_uses_what_it_imports(sources: dict[str, str]
             assert re.search(rf"\b{imported}\b", body), f"{name} imports {imported} and does not use it"
 
 
-@pytest.mark.parametrize("sources", [scripts() | LAYERS, served()], ids=["report", "serve"])
 def test_no_line_of_javascript_is_longer_than_120_columns(sources: dict[str, str]) -> None:
     for name, text in sources.items():
         for number, line in enumerate(text.splitlines(), 1):
             assert len(line) <= 120, f"{name}:{number} has {len(line)} columns"
 
 
-@pytest.mark.parametrize("sources", [scripts() | LAYERS, served()], ids=["report", "serve"])
 def test_no_module_gives_others_a_name_of_one_letter(sources: dict[str, str]) -> None:
     for name, text in sources.items():
         exported = re.findall(r"^export (?:const|(?:async )?function|class) (\w+)", text, re.MULTILINE)

@@ -28,9 +28,6 @@ from onethrone.harness.results import shrink_file
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
 from onethrone.harness.util.masking import Mask
-from onethrone.plugins.attach.plan import attach_of
-from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.system_files import schema
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 from tests.support.series import run_in_this_process
@@ -278,7 +275,10 @@ def test_a_default_a_number_an_inline_key_and_a_chosen_build_come_back(monkeypat
     assert all(text in what_hosts_get(plan) for text in ("thingd mine 77", "my key", f"{Path.cwd()}/build/thingd-2.0"))
 
 
+@pytest.mark.needs_plugins
 def test_the_command_that_starts_an_attached_server_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    from onethrone.plugins.attach.plan import attach_of
+
     run = unpack("attached")
     plan = run / "plan.toml"
     plan.write_text(re.sub(r'(?m)^start = "', f'start = "PASSWORD={SECRET} ', plan.read_text()))
@@ -310,8 +310,12 @@ def test_a_setting_of_a_built_in_system_comes_back(setting: str, monkeypatch: py
     assert "--api-key=mine" in str(own_settings(plan))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.containers
 def test_a_compose_file_gets_its_mounts_and_passwords_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    from onethrone.plugins.compose import file as compose_file
+    from onethrone.plugins.system_files import schema
+
     with monkeypatch.context() as shell:
         shell.setenv("TOKEN", f"{SECRET}Variable")
         shell.setenv("PWD", str(Path.cwd()))

@@ -23,8 +23,6 @@ from onethrone.harness.results import packed_run, shrink_file
 from onethrone.harness.runs.options import plan_of
 from onethrone.harness.systems import registry
 from onethrone.harness.util.filesystem import saved_copies
-from onethrone.plugins.compose import file as compose_file
-from onethrone.plugins.system_files import schema, sources
 from tests.support.paths import HISTORIES, TESTS
 from tests.support.shrunk_tests import measured
 
@@ -60,6 +58,9 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig: pytes
 
 def code_for(options: Any) -> str:
     """All that a run with these options would get of the user's code."""
+    from onethrone.plugins.compose import file as compose_file
+    from onethrone.plugins.system_files import schema, sources
+
     registry.load.cache_clear()
     with ExitStack() as resources:
         plan, _ = plan_of(options, resources)

@@ -20,7 +20,6 @@ from onethrone.harness.runs.series.child import worker_pids_in
 from onethrone.harness.runs.series.process import RunProcess
 from onethrone.harness.runs.series.runner import JOURNAL, RUNNING, Series, SeriesRequest
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.plugins.leases.runs.first_work import NoWorkReported
 from tests.support.campaigns import until
 from tests.support.generated_schedules import generate
 from tests.support.paths import HISTORIES
@@ -79,10 +78,18 @@ def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_p
     assert os.listdir(folder) == [JOURNAL]
 
 
+class PluginError(UsageError):
+    """An error whose class the core does not know, and whose constructor `pickle` could not call."""
+
+    def __init__(self, headline: str, *, remedy: str, host: str) -> None:
+        super().__init__(f"{headline} on {host}", remedy=remedy)
+        self.host = host
+
+
 @pytest.mark.parametrize(
     "error",
     [
-        NoWorkReported("none\nacted", remedy="Print ACT."),
+        PluginError("none\nacted", remedy="Print ACT.", host="n1"),
         UnusableHosts(["n1: full"]),
         HostError("n1", "gone", status=3),
     ],

@@ -14,9 +14,7 @@ from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.servers import dns_names
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble, Node, System
-from onethrone.plugins.images.containers import Container
-from onethrone.plugins.leases.systems import stores
+from onethrone.harness.systems.interface import Ensemble, System
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone
 
 HOSTS = ("n1", "n2", "n3")
@@ -53,15 +51,10 @@ def test_a_system_that_uses_addresses_cannot_have_the_fault() -> None:
         assert run_schedule.impossible_fault_types(system, capabilities).get("dns") == reason
 
 
-@pytest.mark.parametrize(
-    ("store", "endpoint"), [("etcd", "db:2379"), ("redis", "db:6379"), ("consul", "10.42.0.1:8500")]
-)
-def test_candidates_get_the_names_of_a_store_that_uses_them(store: str, endpoint: str) -> None:
-    created = stores.create(store, Ensemble({"n1": Node("n1", 1, "10.42.0.1", name="db")}))
-    assert created.environment(Node("n2", 2), 0)["ONETHRONE_STORE"] == endpoint
-
-
+@pytest.mark.needs_plugins
 def test_a_name_leads_to_the_static_address_on_a_network_that_the_asker_is_on() -> None:
+    from onethrone.plugins.images.containers import Container
+
     server = system_on("etcd", cluster_of()).server("n1")
     networks = {"n1": {"back": "10.1.0.5", "front": "10.2.0.5"}, "n2": {"front": ""}, "n3": {"other": ""}}
     servers = {host: replace(server, sandbox=Container(image="db", networks=own)) for host, own in networks.items()}

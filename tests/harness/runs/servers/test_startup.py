@@ -23,9 +23,7 @@ from onethrone.harness.results.run_op import run_value
 from onethrone.harness.runs.servers.boot_timeout import BootTimeout
 from onethrone.harness.runs.servers.startup import SetupFailed, StartOrder
 from onethrone.harness.systems import services
-from onethrone.harness.systems.sandbox import HealthCheck
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.plugins.images.containers import Container, Volume
 from onethrone.systems import Ensemble, Node, ServerSpec, Startup
 from tests.support.lab_runs import latest_run, onethrone
 from tests.toys.claimant import Claimant, ClaimantSettings
@@ -72,26 +70,6 @@ def test_a_role_that_no_service_has_and_hosts_that_are_no_lab_are_refused(tmp_pa
         api.run(
             SERVED[-1], hosts="lab:3", schedule=schedule_that_kills("store", tmp_path), results=tmp_path / "results"
         )
-
-
-def test_data_faults_are_refused_where_the_data_may_be_shared() -> None:
-    def why_not(*volumes: Volume) -> str | None:
-        return services.why_no_data_faults(replace(spec("a"), sandbox=Container(image="a", volumes=volumes)))
-
-    shared = Volume(target="/both", name="both")
-    assert "/both" in (why_not(shared) or "")
-    assert not why_not(shared, Volume(target="/data"))
-    assert not why_not(replace(shared, read_only=True))
-
-
-def test_a_check_that_is_turned_off_is_none_and_another_runs_in_the_container() -> None:
-    def check_of(*test: str) -> HealthCheck | None:
-        container = Container(image="a", healthcheck=HealthCheck(test=test))
-        return services.health_check(replace(spec("a"), sandbox=container), {})
-
-    assert check_of() is None
-    assert (found := check_of("ping", "me")) is not None
-    assert found.test[-3:] == ["exec", "ping", "me"]
 
 
 # ---- the order, and the history --------------------------------------------------------------------------------------
