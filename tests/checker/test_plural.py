@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.checker.text.plural import plural
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).parents[2]
 PRINTED = ("run", "fault", "seed", "reason", "batch", "op", "event", "kind", "violation", "transition", "world")
 
 

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from onethrone.harness import HarnessError
 from onethrone.harness.hosts.provision.lab import Lab
@@ -28,9 +28,11 @@ from onethrone.harness.systems.reports import ProcessStarted, ProcessStopped, St
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.harness.workloads.interface import ClientError, OperationFailed, SocketLike
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
-from onethrone.plugins.etcd.settings import EtcdSettings
 from tests.support import addresses
 from tests.support.four_letter_words import four_letter_word
+
+if TYPE_CHECKING:
+    from onethrone.plugins.etcd.settings import EtcdSettings
 
 SETTINGS = ZooKeeperSettings(
     tick_ms=500, init_limit=10, sync_limit=8, client_port=22181, quorum_port=22888, election_port=23888
