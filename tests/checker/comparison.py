@@ -13,7 +13,6 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
-from tests.checker.random_leases import random_lease_history
 from tests.checker.random_membership_changes import RandomChanges
 from tests.checker.random_primaries import random_primary_history
 from tests.checker.random_recoveries import random_recovery_history
@@ -27,10 +26,18 @@ NOT_TESTED, INEXACT = "not tested", "inexact"
 Verdicts = dict[str, str]
 ALL_CODES = tuple(dict.fromkeys(code for codes in (*CODES.values(), PRIMARY_CODES) for code in codes))
 ROWS = (*CHECKS, *LEASE_CHECKS, *ALL_CODES, "verdict", "outcome")
+
+
+def _random_lease_history(seed: int) -> RandomHistory:
+    from tests.plugins.leases.checker.random_leases import random_lease_history  # the other kinds need no plug-in
+
+    return random_lease_history(seed)
+
+
 GENERATORS: dict[str, Callable[[int], RandomHistory]] = {
     "servers": random_history,
     "members": partial(random_history, kind=RandomChanges),
-    "leases": random_lease_history,
+    "leases": _random_lease_history,
     "recoveries": random_recovery_history,
     "primaries": random_primary_history,
 }

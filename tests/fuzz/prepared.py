@@ -16,9 +16,9 @@ from typing import Any, NoReturn
 from unittest.mock import patch
 
 from tests.checker.random_histories import random_history
-from tests.checker.random_leases import random_lease_history
 from tests.fuzz import saved
 from tests.fuzz.box import NODE_S, STARTED, Corpus, isolated
+from tests.plugins.leases.checker.random_leases import random_lease_history
 from tests.support.paths import TESTS
 
 RANDOM_HISTORIES = 40

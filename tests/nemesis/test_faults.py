@@ -22,7 +22,7 @@ from onethrone.nemesis.faults import (
     resolve,
 )
 from onethrone.nemesis.targets import ClusterView
-from tests.support import reference
+from tests.support.paths import ROOT
 
 VIEW = ClusterView(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
 ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3"]}
@@ -195,6 +195,6 @@ def test_every_fault_type_has_its_action_its_fault_model_and_an_effect_that_the_
 
 
 def test_the_page_on_faults_says_what_each_capability_takes() -> None:
-    table = reference.PAGES["faults"].read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
+    table = (ROOT / "docs/faults.md").read_text(encoding="utf-8").partition("| capability |")[2].partition("\n\n")[0]
     documented = {name for line in table.splitlines()[2:] for name in line.split("|")[1].split("`")[1::2]}
     assert documented == {*BACKENDS, "pod"}

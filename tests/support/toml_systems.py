@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from pathlib import Path
 
@@ -12,7 +11,6 @@ from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.reports import LogParser, ServerReport
-from onethrone.plugins.system_files.commands_on_host import PREFIX
 
 NODES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
 
@@ -32,7 +30,3 @@ def refused(folder: Path, text: str) -> list[str]:
 
 def parse(log: LogParser, *lines: str) -> list[ServerReport]:
     return [report for line in lines for report in log.parse(line)]
-
-
-def answer(text: str | None, at_s: float = 1.0, took_s: float = 0.25) -> str:
-    return PREFIX + json.dumps({"answer": text, "at_s": at_s, "took_s": took_s})

@@ -29,7 +29,8 @@ from onethrone.plugins.system_files.commands_on_host import PREFIX
 from onethrone.plugins.system_files.names import NameIndex
 from onethrone.plugins.system_files.patterns import PatternSet, problems
 from tests.checker.history_builder import HistoryBuilder, partition
-from tests.support.toml_systems import NODES, answer, load_system, parse, refused
+from tests.plugins.system_files.answers import answer
+from tests.support.toml_systems import NODES, load_system, parse, refused
 
 LOG = r"""
 [patterns]

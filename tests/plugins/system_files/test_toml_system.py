@@ -16,7 +16,8 @@ from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.reports import LogParser, ProcessStarted, ReportedError, StateReport, UnreadableLine
 from onethrone.plugins.system_files.commands_on_host import PREFIX
 from onethrone.plugins.system_files.patterns import PatternSet
-from tests.support.toml_systems import NODES, answer, load_system, parse, refused
+from tests.plugins.system_files.answers import answer
+from tests.support.toml_systems import NODES, load_system, parse, refused
 
 THING = r"""
 start = "thingd --me {id} --peers {peers} --friends {others} --join {first} ${HOME}"

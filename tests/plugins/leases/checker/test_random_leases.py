@@ -14,8 +14,8 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
 from tests.checker.lease_world import SECOND
 from tests.checker.random_histories import RandomHistory
-from tests.checker.random_leases import LINES, LeaseRun, PartitionRun, random_lease_history
 from tests.fuzz.mutations import dumped, field_changed
+from tests.plugins.leases.checker.random_leases import LINES, LeaseRun, PartitionRun, random_lease_history
 
 PASSED, FAILED, INCONCLUSIVE = "passed", "failed", "inconclusive"
 

@@ -21,8 +21,8 @@ from onethrone.harness.runs.live_view.screen import frame
 from onethrone.harness.runs.live_view.watcher import HistoryWatcher
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
 from onethrone.plugins.leases.tracker import leaderships_in
-from tests.checker.random_leases import LeaseRun
 from tests.harness.report.pages import drawn_labels, lane_point
+from tests.plugins.leases.checker.random_leases import LeaseRun
 from tests.support import lease_scripts as scripts
 from tests.support.browser import Open
 from tests.support.lease_scripts import Script
