@@ -15,7 +15,7 @@ from typing import Any, Literal, get_args, get_origin
 import click
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.plan.options import Declaration, Options, StrPath, all_options, plugin_options
+from onethrone.harness.plan.options import DeclaredOption, Options, StrPath, all_options, plugin_options
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.folder import is_campaign, names_failure
 from onethrone.harness.util.filesystem import files
@@ -228,7 +228,7 @@ def _shell_arguments(keyword: str) -> dict[str, Any]:
     return _ONLY_IN_A_SHELL.get(keyword, {})
 
 
-def _click_type(keyword: str, option: Declaration) -> dict[str, Any]:
+def _click_type(keyword: str, option: DeclaredOption) -> dict[str, Any]:
     """Returns the arguments of `click.option`, such as `type` and `multiple`, that match an option's declared type."""
     if option.type is bool:
         return {"is_flag": True}

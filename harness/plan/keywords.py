@@ -9,7 +9,7 @@ from os import PathLike
 from typing import Any, Literal, get_args, get_origin
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.plan.options import Declaration, Options, all_options, declarations
+from onethrone.harness.plan.options import DeclaredOption, Options, all_options, declarations
 from onethrone.harness.util.formats.toml import did_you_mean
 
 _NOUNS: dict[object, str] = {
@@ -33,7 +33,7 @@ def check_keywords(values: Mapping[str, object], keywords: type) -> None:
         raise UsageError("\n".join(problems))
 
 
-def _problem(key: str, value: Any, hints: Mapping[str, Declaration]) -> str | None:
+def _problem(key: str, value: Any, hints: Mapping[str, DeclaredOption]) -> str | None:
     """Returns an error message if the keyword is unknown or its value is invalid, and otherwise None."""
     if key not in hints:
         renamed = next((name for name in hints if str(Option(name)) == f"--{key.replace('_', '-')}"), key)

@@ -501,7 +501,7 @@ class Options(RunOptions, total=False):
     ]
 
 
-class Declaration(NamedTuple):
+class DeclaredOption(NamedTuple):
     """The parts of a keyword's annotation.  `least` and `most` are the inclusive range of a number, or else None."""
 
     type: Any
@@ -510,18 +510,18 @@ class Declaration(NamedTuple):
     flag: Flag
 
 
-def declarations(keywords: type) -> dict[str, Declaration]:
+def declarations(keywords: type) -> dict[str, DeclaredOption]:
     """Maps each keyword of a TypedDict such as `Options` to its type, range and `Flag`."""
     return {name: _declaration(hint) for name, hint in get_type_hints(keywords, include_extras=True).items()}
 
 
-def _declaration(hint: Any) -> Declaration:
+def _declaration(hint: Any) -> DeclaredOption:
     """Splits an `Annotated` type into its type, range and `Flag`. Raises TypeError for a number without a range."""
     type_, *notes = get_args(hint) if get_origin(hint) is Annotated else [hint]
     meta = next((note for note in notes if isinstance(note, Meta)), Meta())
     if type_ in (int, float) and (meta.ge is None or meta.le is None):
         raise TypeError(f"a number needs its range, as in Annotated[int, Meta(ge=1, le=9)]: {hint}")
-    return Declaration(type_, meta.ge, meta.le, next((note for note in notes if isinstance(note, Flag)), Flag("")))
+    return DeclaredOption(type_, meta.ge, meta.le, next((note for note in notes if isinstance(note, Flag)), Flag("")))
 
 
 OPTIONS = declarations(Options)
@@ -538,14 +538,14 @@ def plugin_options() -> dict[str, PluginOption]:
     return found
 
 
-def all_options() -> dict[str, Declaration]:
+def all_options() -> dict[str, DeclaredOption]:
     """Returns the options of the core and of all installed plug-ins, by keyword."""
     return OPTIONS | {keyword: _from_plugin(option) for keyword, option in plugin_options().items()}
 
 
-def _from_plugin(option: PluginOption) -> Declaration:
+def _from_plugin(option: PluginOption) -> DeclaredOption:
     least, most = option.range or ((-math.inf, math.inf) if option.type in (int, float) else (None, None))
-    return Declaration(option.type, least, most, Flag(option.help, option.metavar, option.key))
+    return DeclaredOption(option.type, least, most, Flag(option.help, option.metavar, option.key))
 
 
 def plugin_keywords(command: str) -> list[str]:

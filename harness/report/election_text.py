@@ -16,7 +16,7 @@ from onethrone.harness.report.changes.table import Quote
 from onethrone.harness.report.faults import fault_noun
 from onethrone.harness.report.formatting import duration, truncate, visible
 from onethrone.harness.report.members import change_name
-from onethrone.harness.report.outages import Activity
+from onethrone.harness.report.outages import ServerActivity
 from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs
 from onethrone.harness.results.timeline.timeline import InjectedFault
 from onethrone.harness.results.timeline.transitions import ServerTransition
@@ -91,7 +91,7 @@ def _names(faults: Sequence[InjectedFault]) -> str:
     return ", ".join(names)
 
 
-def describe_activity(activity: Activity, words: Vocabulary) -> str:
+def describe_activity(activity: ServerActivity, words: Vocabulary) -> str:
     """Describes what a server did, as a phrase to follow its name: `was down for 8.7 s (kill f1)`."""
     leader = activity.leader or f"a {words.leader}"
     action = {
@@ -112,7 +112,7 @@ def describe_activity(activity: Activity, words: Vocabulary) -> str:
     return visible(text)
 
 
-def _waiting_for(activity: Activity, words: Vocabulary) -> str:
+def _waiting_for(activity: ServerActivity, words: Vocabulary) -> str:
     """Returns a suffix on what held the server up, such as ", unable to reach n2", or "" if nothing did."""
     peers, doing = join_names(list(activity.unreachable)), activity.doing
     if activity.backoff_ns:
@@ -131,7 +131,7 @@ def _waiting_for(activity: Activity, words: Vocabulary) -> str:
     }.get(doing, "")
 
 
-def describe_activities(host: str, activities: Sequence[Activity], words: Vocabulary) -> str:
+def describe_activities(host: str, activities: Sequence[ServerActivity], words: Vocabulary) -> str:
     """Returns text that lists a server's activities in order, one sentence each."""
     clauses = [describe_activity(activity, words) for activity in activities] or ["had not reported its state yet"]
     return f"{visible(host)} {'. It '.join(clauses)}."

@@ -35,7 +35,7 @@ elected   it has won the vote, and waits for a quorum to acknowledge it
 """
 
 
-class Activity(NamedTuple):
+class ServerActivity(NamedTuple):
     """One thing that a server did during an outage, possibly added up from several periods."""
 
     doing: Doing
@@ -68,9 +68,9 @@ class OutageAnalyzer:
         """Returns the hosts that may vote at `since` or at `until`."""
         return list(dict.fromkeys(self._timeline.voters_at(since) + self._timeline.voters_at(until)))
 
-    def activities(self, host: str, since: int, until: int) -> list[Activity]:
+    def activities(self, host: str, since: int, until: int) -> list[ServerActivity]:
         """Returns the server's main activities from `since` to `until`, in order of first occurrence."""
-        alike: dict[tuple[object, ...], Activity] = {}
+        alike: dict[tuple[object, ...], ServerActivity] = {}
         for part in self._parts(host, since, until):
             key = (part.doing, part.leader, part.unreachable, bool(part.backoff_ns))
             alike[key] = _merged(alike[key], part) if key in alike else part
@@ -92,7 +92,7 @@ class OutageAnalyzer:
         first = max(0, bisect_right(states, since, key=lambda state: state.time) - 1)
         return states[first : bisect_left(states, until, key=lambda state: state.time)]
 
-    def _parts(self, host: str, since: int, until: int) -> Iterator[Activity]:
+    def _parts(self, host: str, since: int, until: int) -> Iterator[ServerActivity]:
         """Splits the period wherever a state or a fault changes, and yields the host's activity in each part."""
         times = {state.time for state in self._states(host, since, until)}
         for peer in self._timeline.voters:  # A peer can respond from its first report until it goes down.
@@ -112,15 +112,15 @@ class OutageAnalyzer:
                     part = part._replace(backoff_ns=max(delays, default=0))
                 yield part
 
-    def _activity(self, state: ServerTransition, time: int, duration_ns: int) -> Activity:
+    def _activity(self, state: ServerTransition, time: int, duration_ns: int) -> ServerActivity:
         """Returns what a server in this state was doing at `time`, and which faults were in its way."""
         host, impacts = state.host, [impact for impact in self._faults.during(time, time) if impact.until > time]
         if state.role == "down":
-            return Activity("down", state, duration_ns, faults=tuple(i.fault for i in impacts if host in i.down))
+            return ServerActivity("down", state, duration_ns, faults=tuple(i.fault for i in impacts if host in i.down))
         if pauses := tuple(impact.fault for impact in impacts if host in impact.paused):
-            return Activity("paused", state, duration_ns, faults=pauses)
+            return ServerActivity("paused", state, duration_ns, faults=pauses)
         if state.role == "starting":
-            return Activity("starting", state, duration_ns)
+            return ServerActivity("starting", state, duration_ns)
         follows = state.role in ("FOLLOWING", "OBSERVING")
         leader = self._host_of.get(state.leader) if follows and state.leader is not None else None
         needed = [leader] if leader else [peer for peer in self._timeline.voters_at(time) if peer != host]
@@ -129,7 +129,9 @@ class OutageAnalyzer:
         if not unreachable:
             faults = [impact for impact in impacts if any((host, peer) in impact.degraded for peer in needed)]
         epoch = state.epoch if state.role == "LEADING" else state.candidate_epoch
-        return Activity(_doing(state), state, duration_ns, leader, epoch, unreachable, tuple(i.fault for i in faults))
+        return ServerActivity(
+            _doing(state), state, duration_ns, leader, epoch, unreachable, tuple(i.fault for i in faults)
+        )
 
     def _is_unreachable(self, host: str, peer: str, time: int, impacts: Sequence[Impact]) -> bool:
         """Returns True if `peer` is not running at `time`, or a fault keeps it from answering `host`."""
@@ -146,7 +148,7 @@ def _doing(state: ServerTransition) -> Doing:
     return "following" if state.phase in (None, "broadcast") else "joining"
 
 
-def _merged(earlier: Activity, later: Activity) -> Activity:
+def _merged(earlier: ServerActivity, later: ServerActivity) -> ServerActivity:
     """Combines two periods of the same activity, adding up their durations and their faults."""
     faults = {fault.id: fault for fault in (*earlier.faults, *later.faults)}
     return later._replace(

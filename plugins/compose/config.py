@@ -23,8 +23,7 @@ from onethrone.harness.systems import registry
 from onethrone.harness.util import secret_detection
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.masking import Mask
-from onethrone.plugins.compose import secrets
-from onethrone.plugins.compose.plugin import FILE_NAMES
+from onethrone.plugins.compose import FILE_NAMES, secrets
 from onethrone.plugins.images import tools
 
 DEADLINE_S = 60

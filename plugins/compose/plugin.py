@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from onethrone.declarations.systems import SystemLoader
 from onethrone.extension import Offer
 from onethrone.plugin import Campaigning, Planning, Plugin
+from onethrone.plugins.compose import FILE_NAMES
 
 if TYPE_CHECKING:
     from onethrone.harness.campaign.planning.extension import CampaignPlanning
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
 
 
 SUFFIXES = (".yaml", ".yml")
-FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-"""The files that Compose looks for in a folder, in its order."""
 
 
 def _system_from(path: Path) -> type[System]:
@@ -49,9 +48,9 @@ def _file_kind() -> object:
 
 
 def _worker_inputs() -> object:
-    from onethrone.plugins.compose.worker_inputs import ComposeInputs
+    from onethrone.plugins.compose.worker_inputs import ComposeWorkerInputs
 
-    return ComposeInputs()
+    return ComposeWorkerInputs()
 
 
 def _plan_rules() -> PlanRules:

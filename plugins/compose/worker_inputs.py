@@ -11,7 +11,7 @@ from onethrone.plugins.dask.inputs import SettingValues, WorkerInputs
 from onethrone.plugins.system_files import schema
 
 
-class ComposeInputs(WorkerInputs):
+class ComposeWorkerInputs(WorkerInputs):
     """The campaign's copy of a Compose file, and the secrets that the copy leaves out."""
 
     variables = (compose_file.INHERITED,)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from pathlib import Path
 from typing import Any
-
-import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.jobs.remote import WorkerCluster
@@ -27,7 +26,7 @@ class DaskWorkers(WorkerCluster):
     def capacity(self, scheduler: str, quiet: bool) -> int:
         """Connects to the cluster, and returns how many tasks it runs at once. Raises UsageError."""
         waiting = f"onethrone: waiting up to {CONNECT_S} s for the scheduler at {scheduler}"
-        notice = threading.Timer(NOTICE_AFTER_S, click.echo, [waiting], {"err": True})
+        notice = threading.Timer(NOTICE_AFTER_S, print, [waiting], {"file": sys.stderr, "flush": True})
         if not quiet:
             notice.start()
         try:

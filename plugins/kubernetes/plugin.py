@@ -130,7 +130,7 @@ def _wording() -> VerdictWording:
 
 
 def _image_command() -> object:
-    from onethrone.plugins.kubernetes.image_command import kubernetes
+    from onethrone.plugins.kubernetes.command import kubernetes
 
     return kubernetes
 

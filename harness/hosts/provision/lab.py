@@ -25,7 +25,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Any
 
-import onethrone
 from onethrone.harness import HarnessError, Message, Option, UsageError
 from onethrone.harness.hosts.provision import lab_files, power, restrictions, supervisor
 from onethrone.harness.hosts.provision.interface import (
@@ -49,7 +48,7 @@ DEFAULT_PARENT, PREFIX = Path("/var/tmp"), "onethrone-lab-"
 
 _SUPERVISOR = (sys.executable, "-P", "-s", "-S", "-m", supervisor.__name__)
 """The command that runs the supervisor. It imports this copy of Onethrone, and nothing from the current folder."""
-_ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(onethrone.__file__).parents[1])}
+_ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(__file__).parents[4])}
 TOOLS = (
     MissingTool("ip", "the hosts' network", "iproute2"),
     MissingTool("nsenter", "entering a host's namespaces", "util-linux"),
