@@ -40,35 +40,35 @@ markdown_extensions:
 
 nav:
   - Home: index.md
+  - tutorial.md
   - questions.md
-  - Tutorials: [tutorial.md, compose.md, kubernetes.md, application-tutorial.md, lease-tutorial.md, writing-a-system.md, incident-tutorial.md]
-  - How-to guides:
+  - The core:
       - install.md
       - running.md
       - warnings.md
-      - applications.md
       - hosts.md
       - ci.md
       - campaigns.md
-      - postgresql.md
-      - redis.md
-      - leases.md
       - membership.md
-      - failover.md
       - report.md
       - reproducing.md
-      - incidents.md
       - api.md
       - custom-checks.md
-      - plug-ins.md
+  - Plug-ins:
+      - Systems: [systems.md, postgresql.md, redis.md, writing-a-system.md, system-files.md]
+      - compose.md
+      - kubernetes.md
+      - Applications: [application-tutorial.md, applications.md]
+      - Leases: [lease-tutorial.md, leases.md]
+      - Incidents: [incident-tutorial.md, incidents.md]
+      - failover.md
+  - Write your own plug-in: [plug-ins.md, system-plug-ins.md, writing-a-fault.md, public-modules.md]
   - Reference:
       - commands.md
       - plans.md
       - scenarios.md
       - schedules.md
       - faults.md
-      - systems.md
-      - system-files.md
       - history.md
       - glossary.md
       - SECURITY.md
@@ -98,4 +98,4 @@ nav:
       - node/protocol.md
       - node/states.md
       - node/deviations.md
-  - Contributing: [CONTRIBUTING.md, architecture.md, writing-a-fault.md]
+  - Contributing: [CONTRIBUTING.md, architecture.md]

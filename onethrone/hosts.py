@@ -35,7 +35,7 @@ Then declare the instance in your plug-in, under the name of its scheme:
     PLUGIN = Plugin(name="cloud", summary="Creates cloud machines.", hosts=(Named("cloud", _provisioner),))
 
 Raise `UsageError` for problems that the user can fix, and `HarnessError` for unexpected failures. See
-`docs/plug-ins.md` for details.
+`docs/system-plug-ins.md` for details.
 """
 
 from onethrone.harness import HarnessError, UsageError

@@ -2,7 +2,7 @@
 
 A plug-in is a class with two methods (see `System`). `profile()` returns a `Profile`, which lists the system's
 guarantees. `server(host)` returns a `ServerSpec`, which describes how to run one server and parse its log. See
-docs/plug-ins.md for a guide.
+docs/system-plug-ins.md for a guide.
 
 Example:
     A variant of an existing system takes only a few lines. Save this as `variant.py` in a checkout, and run

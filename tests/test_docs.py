@@ -14,7 +14,7 @@ import re
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -30,6 +30,7 @@ from onethrone.plugins.pytest import hooks as pytest_plugin
 from tests.journeys.command import onethrone
 from tests.support import reference
 from tests.support.documented_fault import registered_fault_type
+from tests.support.documented_plugin import installed_example
 from tests.support.paths import PRODUCT
 from tests.support.readers_files import create_files
 
@@ -276,6 +277,13 @@ REFUSED = {
 """Parts of the command lines whose dry run has to fail, each with its error."""
 
 
+def plugin_of(page: Path) -> AbstractContextManager[object]:
+    """Installs the plug-in that the page's reader has written, if there is one."""
+    if page.name == "plug-ins.md":
+        return installed_example()
+    return registered_fault_type() if page.name == "writing-a-fault.md" else nullcontext()
+
+
 def dry_run_cases() -> Iterator[object]:
     """Each `run` and `campaign` line of the pages, unless it only names the command."""
     for page in PAGES:
@@ -300,7 +308,7 @@ def test_run_and_campaign_lines_pass_a_dry_run(
     if "--init" not in words:  # it only writes a plan, and has no dry run
         create_files(page, arguments)
         words.append("--dry-run")
-    with registered_fault_type() if page.name == "writing-a-fault.md" else nullcontext():
+    with plugin_of(page):
         result = onethrone(*words)
     # Other tests have a module and system files with the same names.
     sys.modules.pop("thing", None)
@@ -340,7 +348,7 @@ def every_option() -> set[str]:
 
 @every_page
 def test_options_that_a_page_names_exist(page: Path) -> None:
-    options = every_option() | PYTEST_OPTIONS | {"--privileged"}  # of Docker
+    options = every_option() | PYTEST_OPTIONS | {"--privileged", "--max-sockets"}  # of Docker, and of plug-ins.md
     named = {match for word in words_in_code(page) if (match := word.split()[0].partition("=")[0]).startswith("--")}
     assert named - options == set()
 

@@ -195,7 +195,7 @@ def test_the_wheel_has_the_version_the_license_and_the_readme(wheel: Path) -> No
 
 
 def test_mypy_checks_a_plug_in_against_the_types_in_the_wheel(venv: Path, tmp_path: Path) -> None:
-    example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/plug-ins.md").read_text(), re.DOTALL)[0]
+    example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/system-plug-ins.md").read_text(), re.DOTALL)[0]
     checks = 'plug_in: type[systems.System] = Thing\nsystems.StateReport(systems.HostTime(), "RULING")\n'
     (tmp_path / "thing.py").write_text(f"{example}\n{checks}")
     mypy = [sys.executable, "-m", "mypy", "--strict", "--python-executable", str(venv / "bin/python"), "thing.py"]

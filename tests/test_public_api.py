@@ -97,7 +97,7 @@ def test_every_protocol_of_the_interfaces_is_public() -> None:
 
 def test_examples_toys_and_docs_import_only_public_modules() -> None:
     files = [*ROOT.glob("examples/**/*.py"), *ROOT.glob("tests/toys/*.py"), ROOT / "README.md"]
-    files += [ROOT / "docs/plug-ins.md"]
+    files += [ROOT / "docs/system-plug-ins.md"]
     imports = {str(file): INTERNAL_IMPORT.findall(file.read_text(encoding="utf-8")) for file in files}
     assert {file: lines for file, lines in imports.items() if lines} == {}
 
@@ -109,7 +109,7 @@ def test_importing_the_package_imports_nothing_else() -> None:
 
 @pytest.mark.slow
 def test_the_example_of_systems_parses_a_log_through_python_m_onethrone(tmp_path: Path) -> None:
-    example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/plug-ins.md").read_text(), re.DOTALL)[0]
+    example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/system-plug-ins.md").read_text(), re.DOTALL)[0]
     (tmp_path / "thing.py").write_text(example)
     (tmp_path / "server.log").write_text("starting\nno leader\nn1 leads term 3\n")
     for name in ("node", "harness", "click"):

@@ -29,7 +29,7 @@ from onethrone.nemesis.faults import FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.grudges import SHAPES
 
 _METHODS = {"__init__": ("settings", "ensemble"), "profile": (), "server": ("host",)}
-_REMEDY = "See docs/plug-ins.md for what a plug-in class must implement."
+_REMEDY = "See docs/system-plug-ins.md for what a plug-in class must implement."
 _NOUNS: dict[Any, str] = {
     Callable: "a class or a function",
     Collection: "a list",

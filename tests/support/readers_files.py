@@ -112,7 +112,7 @@ FILES_OF_PAGE: dict[str, dict[str, Maker]] = {
         "PACK.zip": _pack("kubernetes"),
     },
     "lease-tutorial.md": {"results/latest": _run("lease")},
-    "plug-ins.md": {"thing": lambda _: _shown("plug-ins.md", "python")(Path("thing.py"))},
+    "system-plug-ins.md": {"thing": lambda _: _shown("system-plug-ins.md", "python")(Path("thing.py"))},
     "campaigns.md": {"--resume": lambda _: unpack("campaign")},
 }
 """Where a name means something else, or an argument needs a file that it does not name."""

@@ -17,7 +17,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.loading import gap_rules
 from onethrone.checker.text.vocabulary import ZAB
-from onethrone.extension import installed
+from onethrone.extension import Declaration, installed
 from onethrone.harness import Option
 from onethrone.harness.cli import commands
 from onethrone.harness.plan import keys
@@ -30,6 +30,7 @@ from onethrone.nemesis.fault_types.interface import PORT, Param, When
 from onethrone.nemesis.faults import FAULT_TYPES, WHEN_RANGES
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.script import Among
+from onethrone.plugin import Plugin
 from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
 from onethrone.plugins.compose import knowledge
 from onethrone.plugins.kubernetes.nemesis.pod_scenarios import POD_SCENARIOS
@@ -37,10 +38,8 @@ from onethrone.plugins.leases.systems import stores
 from onethrone.plugins.system_files.catalog import descriptions
 from tests.support.paths import ROOT
 
-PAGES = {
-    name: ROOT / f"docs/{name}.md"
-    for name in ("commands", "faults", "checking", "plans", "scenarios", "schedules", "systems", "warnings")
-}
+NAMES = ("architecture", "commands", "faults", "checking", "plans", "scenarios", "schedules", "systems", "warnings")
+PAGES = {name: ROOT / f"docs/{name}.md" for name in NAMES}
 WHEN_FIELDS = {
     "event": "the event to wait for",
     "server": "a target that selects which servers to watch; default: any server",
@@ -92,6 +91,10 @@ def tables() -> dict[str, list[Row]]:
             for system, declared in oldest_releases_by_system().items()
             for oldest in declared
         ],
+        "| extension point | what it adds | used by |": list(_extension_points()),
+        "| plug-in | what it does | needs | extends |": [
+            (f"`{one.name}`", one.summary, ", ".join(one.needs), ", ".join(one.extends)) for one in _our_plugins()
+        ],
         "| key of a plan | meaning |": list(_plan_keys(Plan(), "")),
         **{f"| key in `[{name}]` | meaning |": list(_plan_keys(table, f"{name}.")) for name, table in _plan_tables()},
     }
@@ -115,6 +118,16 @@ def updated(page: str) -> str:
     lines = {header: "".join(f"| {' | '.join(row)} |\n" for row in rows) for header, rows in tables().items()}
     table = re.compile(rf"^({'|'.join(map(re.escape, lines))})\n([-|]+)\n(?:\|.*\n)*", re.MULTILINE)
     return table.sub(lambda match: f"{match[1]}\n{match[2]}\n{lines[match[1]]}", page)
+
+
+def _our_plugins() -> list[Declaration]:
+    return [plugin for name, plugin in sorted(installed().items()) if (ROOT / "plugins" / name).is_dir()]
+
+
+def _extension_points() -> Iterator[Row]:
+    for point, doc in _field_docs(Plugin).items():
+        users = [plugin.name for plugin in _our_plugins() if getattr(plugin, point)]
+        yield f"`{point}`", re.sub(r" \(docs/.*?\)", "", doc), ", ".join(users) or "only the core so far"
 
 
 def _params(params: Mapping[str, Param]) -> str:

@@ -15,7 +15,7 @@ The rules:
 3.  `down` may be called twice, and after everything that created the hosts was killed. Then it removes what is left.
 
 A new provisioner is one class. A plug-in declares an instance of it at the extension point `hosts`,
-under the name of its scheme. Plug-ins import these names from `onethrone.hosts` (`docs/plug-ins.md`).
+under the name of its scheme. Plug-ins import these names from `onethrone.hosts` (`docs/system-plug-ins.md`).
 """
 
 from __future__ import annotations

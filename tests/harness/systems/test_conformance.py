@@ -16,7 +16,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import registry
 from tests.support.paths import ROOT
 
-EXAMPLE = re.findall(r"```python\n(.*?)```", (ROOT / "docs/plug-ins.md").read_text(), re.DOTALL)[0]
+EXAMPLE = re.findall(r"```python\n(.*?)```", (ROOT / "docs/system-plug-ins.md").read_text(), re.DOTALL)[0]
 PLAN = Plan(system="mistaken:Thing", hosts=HostsPlan(make="lab:3"))
 
 
