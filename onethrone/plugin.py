@@ -117,16 +117,6 @@ class Planning:
     """Keeps the secrets and local paths in such files out of a pack."""
     rank: int = 50
     """The `rules` and `packing` of a lower rank apply first. Platforms have 10, and added services have 90."""
-    page: Loader[type[PageExtension]] | None = None
-    """Sections of the report, and layers of its timeline."""
-    events: Loader[EventSource] | None = None
-    """Events for "What happened", on the page and in the terminal."""
-    changes: Loader[ChangeFinder] | None = None
-    """Lists the leader changes, if they are not elections that the servers reported."""
-    tracker: Loader[type[TimelineTracker]] | None = None
-    """Follows the plug-in's ops for the timeline, which the other parts read."""
-    status: Loader[type[ElectionStatus]] | None = None
-    """What the live view says about leaders, in a run whose tracker has contenders of its own."""
     file: str = ""
     """A plan next to a file with this name gets `steps`, even if it does not name the plug-in."""
 

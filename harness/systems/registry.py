@@ -338,7 +338,8 @@ def log_formats() -> tuple[LogFormat, ...]:
     for name in sorted(_classes().keys() & names()):
         with contextlib.suppress(UsageError):
             if issubclass(plug_in := load(name), SupportsImport):
-                formats.append(_format_of(plug_in))
+                importable: type = plug_in  # mypy takes the narrowed class for unhashable
+                formats.append(_format_of(importable))
     for files in _log_format_files():
         formats += files.installed()
     return tuple(formats)

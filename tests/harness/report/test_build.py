@@ -228,6 +228,7 @@ def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader:
     (row,) = silent_leader.violated[0].rows
     violation = row.violation
     lost = row.undelivered
+    assert lost is not None
     assert 0 < lost["lost"] <= lost["sent"]
     assert lost["refused"] == 0
     assert sum(row["count"] for row in lost["rows"]) == lost["lost"]

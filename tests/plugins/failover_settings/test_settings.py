@@ -16,7 +16,7 @@ HISTORIES = Path(__file__).parents[2] / "snapshots" / "inputs" / "histories"
 WORKED, BROKEN, UNTESTED = "worked", "did not work", "not tested"
 STORE_DOWN = [{"down": ["d1", "d2"]}]
 STRICT = LOCK | {"synchronous": True, "replicas_required": 1}
-MIN_REPLICAS = {"replicas_required": 1, "replica_lag_s": 4}
+MIN_REPLICAS: dict[str, Any] = {"replicas_required": 1, "replica_lag_s": 4}
 
 
 def status(verdict: Verdict) -> str:
