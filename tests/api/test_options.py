@@ -40,6 +40,7 @@ def plan(**options: Any) -> Plan:
         return plan_of(cast(Options, options), resources)[0]
 
 
+@pytest.mark.needs_plugins
 def test_every_flag_of_a_run_is_a_keyword() -> None:
     flags = {flag for param in command.run.params for flag in param.opts if flag.startswith("--")}
     of_output = {"--dry-run", "--json", "--quiet", "--verbose", "--junit", "--summary"}

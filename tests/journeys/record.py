@@ -25,7 +25,6 @@ from pathlib import Path
 from onethrone import Cluster
 from onethrone.errors import GuaranteeViolated, WaitTimeout
 from onethrone.harness.hosts.provision.lab import Lab
-from tests.support import images
 from tests.support.campaigns import until
 from tests.support.processes import ONETHRONE
 
@@ -185,6 +184,8 @@ def compose_file() -> None:
 
 
 def etcd_archive(folder: Path) -> Path:
+    from tests.support import images
+
     return images.etcd().archive(folder / "etcd.tar")
 
 

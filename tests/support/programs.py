@@ -10,6 +10,13 @@ import zipfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.harness.systems.packages.program_cache import Contents, HostPlatform
+
+HOST = HostPlatform("x86_64", "3.9.2", "2.31")
+NEEDS = """native; python_full_version == "3.9.2" and python_version == "3.9" and platform_machine == "aarch64"
+Requires-Dist: missing; python_version >= '3.11'"""
+ENSEMBLE = Ensemble({"n1": Node("n1", 1)})
 PLACEHOLDER = "/opt/anaconda1anaconda2anaconda3"
 
 TOY = r"""
@@ -84,3 +91,9 @@ def add_wheel(index: Path, name: str, tag: str, source: str, requires: str = "",
         wheel.writestr(f"{info}/WHEEL", f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {tag}\n")
         wheel.writestr(f"{info}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n")
         wheel.writestr(f"{info}/RECORD", "")
+
+
+def build(folder: Path, text: str = "1234") -> Contents:
+    folder.mkdir()
+    (folder / "file").write_text(text)
+    return Contents("1", hashlib.sha256(text.encode()).hexdigest())

@@ -27,8 +27,8 @@ from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import ChildProcess
 
-PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": [{"system": "etcd"}, {"system": "zookeeper"}]})
-SHRUNK = ShrunkOnHosts("epochs", "etcd", 3, 1, 17, ["kill"], "runs/x/1", 2, 1, 3, 3, 9, 200.0, whole=True)
+PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": [{"name": "first"}, {"name": "second"}]})
+SHRUNK = ShrunkOnHosts("epochs", "first", 3, 1, 17, ["kill"], "runs/x/1", 2, 1, 3, 3, 9, 200.0, whole=True)
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def finish(state: CampaignState, error: str = "", took_s: float = 200.0, **field
     ],
 )
 def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], status: str, words: str) -> None:
-    job = fail(state, "etcd", "epoch-decreased")
+    job = fail(state, "first", "epoch-decreased")
     assert job is not None
     assert (job.shrinks_on_hosts, job.worker) == (True, "lab:3")
     result = finish(state, **fields)
@@ -89,17 +89,17 @@ def test_every_ending_is_recorded(state: CampaignState, fields: dict[str, Any], 
 @pytest.mark.parametrize(
     ("target", "violated", "covered"),
     [
-        ("etcd", ("vote-forgotten",), True),
-        ("etcd", ("vote-forgotten", "lost-write"), False),
-        ("etcd", ("no-leader",), False),
-        ("etcd", ("double-vote",), False),
-        ("zookeeper", ("vote-forgotten",), False),
+        ("first", ("vote-forgotten",), True),
+        ("first", ("vote-forgotten", "lost-write"), False),
+        ("first", ("no-leader",), False),
+        ("first", ("double-vote",), False),
+        ("second", ("vote-forgotten",), False),
     ],
 )
 def test_one_bug_is_shrunk_once_unless_it_does_worse(
     state: CampaignState, target: str, violated: tuple[str, ...], covered: bool
 ) -> None:
-    fail(state, "etcd", "epoch-decreased", "vote-forgotten")
+    fail(state, "first", "epoch-decreased", "vote-forgotten")
     finish(state)
     job = fail(state, target, *violated)
     assert job is not None
@@ -108,9 +108,9 @@ def test_one_bug_is_shrunk_once_unless_it_does_worse(
 
 
 def test_the_worst_failure_goes_first_but_after_those_of_other_targets(state: CampaignState) -> None:
-    fail(state, "etcd", "no-leader")
-    fail(state, "zookeeper", "stale-leader")
-    fail(state, "etcd", "lost-write")
+    fail(state, "first", "no-leader")
+    fail(state, "second", "stale-leader")
+    fail(state, "first", "lost-write")
 
     def first() -> str:
         return min(state.waiting, key=lambda each: host_shrink.urgency(each.job, state.totals)).job.group
@@ -123,16 +123,16 @@ def test_the_worst_failure_goes_first_but_after_those_of_other_targets(state: Ca
 def test_a_failure_that_did_not_come_back_gets_the_next_run_that_has_it_until_its_time_is_spent(
     state: CampaignState,
 ) -> None:
-    first = fail(state, "etcd", "lost-write")
+    first = fail(state, "first", "lost-write")
     finish(state, failing="", took_s=900)
-    second = fail(state, "etcd", "lost-write")
+    second = fail(state, "first", "lost-write")
     assert first is not None
     assert second is not None
     assert (second.id, second.run != first.run) == ("g1-shrink-2", True)
     assert host_shrink.budget_s(second, state.totals, PLAN, 10_000, 1) == 900
     assert host_shrink.budget_s(second, state.totals, PLAN, 600, 2) == 300
     finish(state, failing="", took_s=900)
-    assert fail(state, "etcd", "lost-write") is None
+    assert fail(state, "first", "lost-write") is None
 
 
 def stand_in(folder: Path) -> ChildProcess:
@@ -148,7 +148,7 @@ def test_the_first_failure_is_shrunk_at_once_and_within_the_limit_of_labs(
     plan = with_hosts(PLAN, jobs=jobs)
     controller = Controller(tmp_path, plan, SessionClock(3600), lambda _: None)
     monkeypatch.setattr(JobProcesses, "start", lambda *_: stand_in(tmp_path))
-    fail(controller.state, "etcd", "lost-write")  # zookeeper has had no run yet
+    fail(controller.state, "first", "lost-write")  # the other target has had no run yet
     try:
         controller._dispatcher.assign_all()
         first, *others = [worker for worker in controller._session.workers if worker.child]
@@ -176,7 +176,7 @@ def test_a_failure_for_which_no_time_is_left_says_so_and_waits_for_a_resume(
 ) -> None:
     plan = msgspec.structs.replace(PLAN, shrink=Shrink(share=share))
     state = CampaignState(tmp_path, plan, lambda _: None)
-    fail(state, "etcd", "lost-write")
+    fail(state, "first", "lost-write")
     state.close()
     assert session(tmp_path, plan).status == status
     state = CampaignState(tmp_path, plan, lambda _: None)

@@ -34,6 +34,7 @@ def names(group: click.Command = onethrone, name: str = "") -> Iterator[str]:
             yield from names(subcommand, f"{name} {word}".strip())
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("name", list(names()))
 def test_a_command_without_its_arguments_explains_itself(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

@@ -206,6 +206,7 @@ def every_command() -> list[tuple[str, ...]]:
     return actual
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("argv", every_command(), ids=" ".join)
 def test_help_is_whole_within_80_columns(argv: tuple[str, ...]) -> None:
     text = CliRunner().invoke(onethrone, [*argv, "--help"], prog_name="onethrone", env={"COLUMNS": "80"}).stdout

@@ -26,6 +26,7 @@ def commands_in(group: click.Group) -> Iterator[click.Command]:
             yield command
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("command", list(commands_in(onethrone)), ids=lambda command: str(command.name))
 def test_every_option_of_a_large_command_has_a_heading(command: click.Command) -> None:
     if isinstance(command, GroupedCommand):
@@ -34,6 +35,7 @@ def test_every_option_of_a_large_command_has_a_heading(command: click.Command) -
         assert sum(isinstance(param, click.Option) for param in command.params) <= UNGROUPED_MAX
 
 
+@pytest.mark.needs_plugins
 def test_the_shared_headings_name_only_options_that_exist() -> None:
     options = {name for command in commands_in(onethrone) for param in command.params for name in param.opts}
     assert {name for names in SHARED.values() for name in names} - options == {"--help"}

@@ -64,5 +64,6 @@ def test_a_script_cannot_replace_one_of_the_core() -> None:
         scripts([PageFile(__name__, "static/run.js")])
 
 
+@pytest.mark.needs_plugins
 def test_no_layer_closes_the_script_element() -> None:
     assert not [name for name, text in LAYERS.items() if "</" in text]

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from onethrone.harness.hosts import programs_on_host
-from onethrone.harness.systems.interface import Ensemble, Node, Program
+from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages import program_cache
 from onethrone.harness.systems.packages.program_cache import (
     Contents,
@@ -22,22 +22,12 @@ from onethrone.harness.systems.packages.program_cache import (
 from onethrone.harness.systems.programs import fetched
 from onethrone.harness.util.filesystem import user_dirs
 from onethrone.harness.util.process import signals
-
-HOST = HostPlatform("x86_64", "3.9.2", "2.31")
-NEEDS = """native; python_full_version == "3.9.2" and python_version == "3.9" and platform_machine == "aarch64"
-Requires-Dist: missing; python_version >= '3.11'"""
-ENSEMBLE = Ensemble({"n1": Node("n1", 1)})
+from tests.support.programs import HOST, build
 
 
 @pytest.fixture(autouse=True)
 def empty_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-
-
-def build(folder: Path, text: str = "1234") -> Contents:
-    folder.mkdir()
-    (folder / "file").write_text(text)
-    return Contents("1", hashlib.sha256(text.encode()).hexdigest())
 
 
 def use(text: str) -> Path:

@@ -30,6 +30,7 @@ def test_a_system_is_found_by_its_name_or_by_its_class() -> None:
     assert registry.load("tests.toys.claimant:Claimant") is Claimant
 
 
+@pytest.mark.needs_plugins
 def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
     for name in registry.names():
         system = registry.create(name, None, THREE)

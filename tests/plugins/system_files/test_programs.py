@@ -29,8 +29,17 @@ from onethrone.plugins.conda import conda
 from onethrone.plugins.pypi import pypi
 from onethrone.plugins.system_files import programs, schema
 from onethrone.plugins.system_files.command import system as system_command
-from tests.harness.systems.test_programs import ENSEMBLE, HOST, NEEDS, build
-from tests.support.programs import PLACEHOLDER, TOY, add_conda_package, add_wheel, write_toy
+from tests.support.programs import (
+    ENSEMBLE,
+    HOST,
+    NEEDS,
+    PLACEHOLDER,
+    TOY,
+    add_conda_package,
+    add_wheel,
+    build,
+    write_toy,
+)
 
 
 @pytest.fixture(autouse=True)

@@ -17,6 +17,7 @@ OPTIONAL_CALLS = {
 """What CPython leaves out if it is built against old headers, as for conda-forge and uv, or is older than 3.12."""
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_the_product_uses_no_call_that_a_build_of_python_may_lack() -> None:
     names = [rf"{module}\.{name}\b" for module, names in OPTIONAL_CALLS.items() for name in names]
