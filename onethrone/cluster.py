@@ -134,7 +134,7 @@ class Cluster:
         self._numbers = itertools.count(1)
         self._check_lock = threading.RLock()
         self._reported = ReportedViolations()
-        self._violated: GuaranteeViolated | None = None
+        self.last_raised: GuaranteeViolated | None = None
         """The last violation that was raised. The pytest plug-in fails a test that has caught it."""
         self._stale_checkpoint: Path | None = None
         self._is_closed = False
@@ -756,8 +756,8 @@ class Cluster:
     def _raise_new_violations(self, run: api.Run) -> None:
         """Raises GuaranteeViolated if the run has violations that this cluster has not raised before."""
         if new := self._reported.add(run.verdict.violations):
-            self._violated = GuaranteeViolated(_describe(run, new), run, with_ops(new, run.ops()))
-            raise self._violated
+            self.last_raised = GuaranteeViolated(_describe(run, new), run, with_ops(new, run.ops()))
+            raise self.last_raised
 
 
 def _without_custom_code(options: Options) -> tuple[dict[str, Any], dict[str, Any]]:

@@ -127,14 +127,18 @@ class Watch(ABC):
 
     `feed` it the ops of a run as they are recorded, starting with the `run` op, and poll `outcome`. Each kind of
     election has a subclass. `ConvergenceWatch` is the one for servers.
+
+    A subclass implements `answer`, `open_gaps` and `longest_wait_ns`, from what `live` and `stuck` know.
     """
 
     memory_ns = 0
     """How much of the past is kept after a wait has ended as `CONVERGED`."""
 
     def __init__(self) -> None:
-        self._live = LiveTable()
-        self._stuck = StuckMembers(self._live)
+        self.live = LiveTable()
+        """The recent part of the history, as facts."""
+        self.stuck = StuckMembers(self.live)
+        """The members for which an earlier wait gave up."""
         self._missed_deadlines = self._plugin_alarms = 0
         self._needs_replicas = True
         """Whether a fault may follow the current wait at once, and need a replica that can be promoted."""
@@ -147,12 +151,12 @@ class Watch(ABC):
 
     def feed(self, ops: Iterable[Op]) -> None:
         """Adds the next ops of the history, with unparsed values. The ops are not modified."""
-        self._live.extend(ops)
+        self.live.extend(ops)
 
     @property
     def alarms(self) -> int:
         """How often something has happened that may be a failure, such as a missed deadline or a second leader."""
-        return self._live.alarms + self._missed_deadlines + self._plugin_alarms
+        return self.live.alarms + self._missed_deadlines + self._plugin_alarms
 
     def outcome(self, now_ns: int, needs_replicas: bool = True) -> str:
         """Returns `CONVERGED` or `DEADLINE_PASSED` if the wait is over at run time `now_ns`, or "" to keep waiting.
@@ -160,40 +164,40 @@ class Watch(ABC):
         The first call after a wait has ended starts the next wait. `needs_replicas` may be False if no fault can start
         before the next wait, so that no replica has to be ready for a promotion yet.
         """
-        if (run := self._live.run) is None:
+        if (run := self.live.run) is None:
             return ""
-        table = self._live.table
-        self._plugin_alarms = sum(condition.count_alarms(table, now_ns) for condition in self._live.conditions)
-        if any(condition.pending_restarts(table, now_ns) for condition in self._live.conditions):
-            self._live.step_at = now_ns  # the step is not complete until its servers run
+        table = self.live.table
+        self._plugin_alarms = sum(condition.count_alarms(table, now_ns) for condition in self.live.conditions)
+        if any(condition.pending_restarts(table, now_ns) for condition in self.live.conditions):
+            self.live.step_at = now_ns  # the step is not complete until its servers run
             self.awaited_clients = []
             return ""
         self._needs_replicas = needs_replicas
         waiting_ns = now_ns if self._waiting_ns is None else self._waiting_ns
-        if self._live.is_malformed:
-            outcome = DEADLINE_PASSED if now_ns - self._live.step_at > longest_clock_ns(run) else ""
-        elif self._has_waited_too_long(run, max(waiting_ns, self._live.step_at), now_ns):
+        if self.live.is_malformed:
+            outcome = DEADLINE_PASSED if now_ns - self.live.step_at > longest_clock_ns(run) else ""
+        elif self._has_waited_too_long(run, max(waiting_ns, self.live.step_at), now_ns):
             outcome = DEADLINE_PASSED
-            for group in self._live.table.groups.values():
-                self._stuck.give_up(group)
+            for group in self.live.table.groups.values():
+                self.stuck.give_up(group)
         else:
-            outcome = self._answer(run, now_ns)
+            outcome = self.answer(run, now_ns)
             if outcome and self._awaits_services(run, now_ns):
                 outcome = ""
         self._waiting_ns = None if outcome else waiting_ns
         if outcome:
             self.awaited_clients = []
-            self.late_clients = [name for condition in self._live.conditions for name in condition.end_wait()]
-            self._stuck.forget_rejoined()
+            self.late_clients = [name for condition in self.live.conditions for name in condition.end_wait()]
+            self.stuck.forget_rejoined()
         if outcome == DEADLINE_PASSED or (outcome and self.late_clients):
             self._missed_deadlines += 1
         if outcome == CONVERGED:
-            self._live.forget_past(self.memory_ns)
+            self.live.forget_past(self.memory_ns)
         return outcome
 
     def awaited_restarts(self, now_ns: int) -> PendingRestarts | None:
         """Returns the servers that a supervisor has yet to restart, except those that the run has given up on."""
-        pending = (condition.pending_restarts(self._live.table, now_ns) for condition in self._live.conditions)
+        pending = (condition.pending_restarts(self.live.table, now_ns) for condition in self.live.conditions)
         return next((one for one in pending if one and one.hosts), None)
 
     def is_late(self, now_ns: int) -> bool:
@@ -201,37 +205,37 @@ class Watch(ABC):
 
         The faults must then stay as they are, so that the normal deadline can be checked.
         """
-        live, run = self._live, self._live.run
+        live, run = self.live, self.live.run
         if run is None or run.fast_deadlines is None or live.is_malformed:
             return False
         if self._has_waited_too_long(run, live.step_at, now_ns):
             return False
         late = [
             (group, gap)
-            for group, gap, fast_ns in self._open_gaps(run, now_ns)
+            for group, gap, fast_ns in self.open_gaps(run, now_ns)
             if has_missed(group, gap, fast_ns, now_ns)
         ]
         if any(has_time_left(group, gap, now_ns) for group, gap in late):
             return True
         for group, _ in late:
-            self._stuck.give_up(group)
+            self.stuck.give_up(group)
             self._missed_deadlines += 1
         return False
 
-    def _replicas_settle_at(self) -> int:
+    def replicas_settle_at(self) -> int:
         """Returns when the replicas that are not stuck will have had the time that this wait has to give them."""
-        table = self._live.table
-        return replicas_settle_at(table, self._needs_replicas, self._stuck.of(table))
+        table = self.live.table
+        return replicas_settle_at(table, self._needs_replicas, self.stuck.of(table))
 
     def _has_waited_too_long(self, run: RunOp, since_ns: int, now_ns: int) -> bool:
         """Returns True if a wait that began at `since_ns` has exceeded its maximum length plus the DNS allowance."""
-        if (over_ns := now_ns - since_ns - self._longest_wait_ns(run)) <= 0:
+        if (over_ns := now_ns - since_ns - self.longest_wait_ns(run)) <= 0:
             return False
-        return over_ns > dns.allowances(self._live.table, frozenset(run.ensemble)).within(since_ns, now_ns).length_ns
+        return over_ns > dns.allowances(self.live.table, frozenset(run.ensemble)).within(since_ns, now_ns).length_ns
 
     def _awaits_services(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if full recovery has to wait for the health check of a supporting service."""
-        live = self._live
+        live = self.live
         if live.phase != "everyone" or not run.services or run.election != AMONG_SERVERS:
             return False
         return service_recovery.is_awaited(live.table, live.joined_at, now_ns)
@@ -241,16 +245,16 @@ class Watch(ABC):
         """Returns what is still wrong, for a wait that has just ended as `DEADLINE_PASSED`."""
 
     @abstractmethod
-    def _answer(self, run: RunOp, now_ns: int) -> str:
+    def answer(self, run: RunOp, now_ns: int) -> str:
         """Applies the subclass's rules, and returns `CONVERGED`, `DEADLINE_PASSED`, or "" to keep waiting."""
 
     @abstractmethod
-    def _open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
+    def open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
         """Returns (table, gap, shortened deadline in ns) for each open gap that has an enforced deadline."""
 
     @abstractmethod
-    def _longest_wait_ns(self, run: RunOp) -> float:
-        """Returns the maximum length of a wait, after which it ends whatever `_answer` would say."""
+    def longest_wait_ns(self, run: RunOp) -> float:
+        """Returns the maximum length of a wait, after which it ends whatever `answer` would say."""
 
 
 class ConvergenceWatch(Watch):
@@ -274,18 +278,18 @@ class ConvergenceWatch(Watch):
         """Returns a generic message that the cluster did not recover. The verdict gives the details later."""
         return "the cluster did not recover in time"
 
-    def _longest_wait_ns(self, run: RunOp) -> float:
+    def longest_wait_ns(self, run: RunOp) -> float:
         """Returns the maximum length of a wait, with extra time for clients and for forwarding."""
-        more_ns = float(sum(condition.longest_client_wait_ns for condition in self._live.conditions))
-        if self._live.phase == "everyone" and self._live.written_through:
+        more_ns = float(sum(condition.longest_client_wait_ns for condition in self.live.conditions))
+        if self.live.phase == "everyone" and self.live.written_through:
             more_ns += PAST_DEADLINE * _forwarding_wait_ns(run)
-        if self._live.phase == "everyone" and run.services:
-            more_ns += service_recovery.longest_wait_ns(self._live.table)
+        if self.live.phase == "everyone" and run.services:
+            more_ns += service_recovery.longest_wait_ns(self.live.table)
         return longest_wait_ns(run) + more_ns
 
-    def _open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
+    def open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
         """Returns (table, gap, shortened deadline in ns) for each election, step-down or write that is due."""
-        live = self._live
+        live = self.live
         # After a failed write, a client may back off for as long as `availability` allows.
         tried_at = max(live.tried_at.values(), default=-FOREVER)
         pause_ns = writes.longest_pause_ns(run) if tried_at > live.written_at else run.client_timeout_ns
@@ -305,15 +309,15 @@ class ConvergenceWatch(Watch):
         That is so if a member keeps crashing past the deadline. Before full recovery, it is also so if stuck members or
         a gray failure that already outlasted a wait keep the group from converging.
         """
-        live, since_step_ns = self._live, now_ns - self._live.step_at
+        live, since_step_ns = self.live, now_ns - self.live.step_at
         is_overdue = since_step_ns >= PAST_DEADLINE * max(run.convergence_ns, run.boot_deadline_ns)
-        if is_overdue and self._stuck.crash_looping() & self._stuck.of(group):
+        if is_overdue and self.stuck.crash_looping() & self.stuck.of(group):
             return True  # each start of that server would restart the timers
-        return live.phase != "everyone" and self._stuck.is_wait_in_vain(group)
+        return live.phase != "everyone" and self.stuck.is_wait_in_vain(group)
 
     def _is_too_early(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if the wait cannot be over yet whatever the facts are, which saves rebuilding the table."""
-        since_step_ns = now_ns - self._live.step_at
+        since_step_ns = now_ns - self.live.step_at
         if "convergence" in run.unchecked:
             give_up_after_ns = min(UNENFORCED_WAIT * self._detect_ns, run.at_fast_deadlines().convergence_ns)
         else:
@@ -327,14 +331,14 @@ class ConvergenceWatch(Watch):
 
         The time is longer if the failure detector may not have noticed the latest fault yet, and in full recovery.
         """
-        live = self._live
+        live = self.live
         is_unnoticed = live.elected_at < live.fault_started_at
         share = DETECTED if is_unnoticed or live.phase == "everyone" else STABLE
         # A voter that joins may yet depose the leader. A replica cannot, and has a wait of its own.
         role_at = live.elected_at if live.run and live.run.replication else live.joined_at
         return now_ns - max(live.step_at, role_at) >= share * self._detect_ns
 
-    def _answer(self, run: RunOp, now_ns: int) -> str:
+    def answer(self, run: RunOp, now_ns: int) -> str:
         """Returns the outcome for the cluster once no client needs more time either, or "" to keep waiting."""
         if now_ns < self._clients_due_at:
             return ""
@@ -349,7 +353,7 @@ class ConvergenceWatch(Watch):
         """Returns `CONVERGED` if all groups are stable, `DEADLINE_PASSED` if time is up, or "" to keep waiting."""
         if self._is_too_early(run, now_ns):
             return ""
-        live, table = self._live, self._live.table
+        live, table = self.live, self.live.table
         groups, (unanswered, is_changing) = list(table.groups.values()), _unfinished(table)
         if unanswered or (is_changing and now_ns - live.step_at < PAST_DEADLINE * run.convergence_ns):
             return ""
@@ -358,10 +362,10 @@ class ConvergenceWatch(Watch):
         if (gap := self._write_gap()) and self._owes_write(run, now_ns):
             gaps.append((table.written, gap))
         boot_ns = round(PAST_DEADLINE * run.boot_deadline_ns)
-        boots = [boot.after(boot_ns) for group in stuck for boot in _boots(group, self._stuck.of(group))]
+        boots = [boot.after(boot_ns) for group in stuck for boot in _boots(group, self.stuck.of(group))]
         groups = [group for group in groups if group not in stuck]
         boots += [boot.after(boot_ns) for group in groups for boot in _boots(group, NOBODY)]
-        is_joining = now_ns < max([self._replicas_settle_at(), *boots])
+        is_joining = now_ns < max([self.replicas_settle_at(), *boots])
         may_be_cured = now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and not all(map(has_leader, stuck))
         if is_joining or may_be_cured or any(has_time_left(group, gap, now_ns) for group, gap in gaps):
             return ""
@@ -373,7 +377,7 @@ class ConvergenceWatch(Watch):
 
     def _outcome_while_unstable(self, run: RunOp, groups: list[Table], now_ns: int) -> str:
         """Returns `DEADLINE_PASSED` if a cluster that is not stable has had enough time, or "" to keep waiting."""
-        live, table = self._live, self._live.table
+        live, table = self.live, self.live.table
         is_enforced = "convergence" not in run.unchecked
         if is_enforced and any(_may_be_brief(group, now_ns) for group in groups):
             return ""
@@ -386,7 +390,7 @@ class ConvergenceWatch(Watch):
             self._stayed_leaderless = True
             for group in groups:
                 if not _is_stable(group) or _is_assumed(group):
-                    self._stuck.give_up(group)
+                    self.stuck.give_up(group)
             return DEADLINE_PASSED
         may_rest = (
             not is_enforced and quiet_ns >= UNENFORCED_WAIT * self._detect_ns and self._may_rest_leaderless(table)
@@ -395,7 +399,7 @@ class ConvergenceWatch(Watch):
 
     def _has_stayed_stable(self, groups: list[Table], now_ns: int) -> bool:
         """Returns True if every group has been stable for long enough, and a write has succeeded or had time to."""
-        live = self._live
+        live = self.live
         if not self._is_calm(now_ns) or not all(_is_stable(group) and not _is_assumed(group) for group in groups):
             return False
         if now_ns - live.step_at < SLOW_ELECTION * self._detect_ns and any(map(_may_elect_slowly, groups)):
@@ -404,7 +408,7 @@ class ConvergenceWatch(Watch):
         return not is_unwritten or now_ns - max(live.step_at, live.joined_at) >= WRITE_WAIT_NS
 
     def _recovering_clients(self, now_ns: int) -> list[RecoveringClient]:
-        live = self._live
+        live = self.live
         if live.before_faults is None or not live.conditions:
             return []
         cluster = RecoveredCluster(live.table.written, live.accepting_writes, self._changed_at(), live.joined_at)
@@ -415,7 +419,7 @@ class ConvergenceWatch(Watch):
 
         It waits, up to a deadline, for members that must forward writes and that clients are trying without success.
         """
-        live, table = self._live, self._live.table.written
+        live, table = self.live, self.live.table.written
         if live.phase != "everyone" or live.before_faults is None or "availability" in run.unchecked:
             return False
         for host in run.ensemble:
@@ -432,7 +436,7 @@ class ConvergenceWatch(Watch):
 
         A write that was already in flight at the last nemesis step proves nothing.
         """
-        return max(self._live.elected_at, self._live.step_at + IN_FLIGHT_NS)
+        return max(self.live.elected_at, self.live.step_at + IN_FLIGHT_NS)
 
     def _may_rest_leaderless(self, table: Table) -> bool:
         """Returns True if a short wait for a leader is enough, for a system that does not guarantee a leader.
@@ -442,12 +446,12 @@ class ConvergenceWatch(Watch):
         """
         if any(map(_is_assumed, table.groups.values())):
             return False
-        is_between_faults = LAST not in table.when(*EFFECTS).may and self._live.phase not in RECOVERY_PHASES
-        return is_between_faults or (self._stayed_leaderless and not self._live.tried_at)
+        is_between_faults = LAST not in table.when(*EFFECTS).may and self.live.phase not in RECOVERY_PHASES
+        return is_between_faults or (self._stayed_leaderless and not self.live.tried_at)
 
     def _write_gap(self) -> Gap | None:
         """Returns the open gap since the latest write, which the cached table may lack, or None if no write is due."""
-        live = self._live
+        live = self.live
         if not live.tried_at or (gap := _writable_period(live.table.written)) is None:
             return None
         return replace(gap, since=max(gap.since, live.written_at))
@@ -458,7 +462,7 @@ class ConvergenceWatch(Watch):
         In a recovery phase, a recent write is required. Otherwise one write by this majority is enough, and it is
         only required if a client has tried a server that must serve.
         """
-        live = self._live
+        live = self.live
         if (period := _writable_period(live.table.written)) is None:
             return False
         if run.workload and max(live.tried_at.values()) <= live.written_at:  # it may not write again for long

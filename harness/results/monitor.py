@@ -41,6 +41,10 @@ class ClusterMonitor:
     """Records the servers' reports, and answers questions about the current state of the cluster.
 
     It is thread-safe: reports arrive on some threads while others query and wait.
+
+    A subclass with contenders follows them in `on_contender_report`, and adds them to `view`, `is_led`
+    and the `describe_` methods. It holds `lock` for its own state, and calls `wake` if that state
+    changes without a report.
     """
 
     def __init__(
@@ -104,7 +108,7 @@ class ClusterMonitor:
             elif f in ("started", "stopped"):
                 self.processes.on_report(host, f, value)
             if host in self.contenders:
-                self._on_contender_report(host, f)
+                self.on_contender_report(host, f)
             if f == "members":
                 self.members.membership.on_members(host, msgspec.convert(value, Members))
             if f in ("members", "started", "stopped"):
@@ -121,10 +125,10 @@ class ClusterMonitor:
             self.members.decide(self.processes.running)
             self._changed.notify_all()
 
-    def _on_contender_report(self, host: str, f: str) -> None:
+    def on_contender_report(self, host: str, f: str) -> None:
         """Lets a subclass update its view after a contender's op `f`. The caller holds the lock."""
 
-    def _is_led(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
+    def is_led(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
         """Returns True if the electing servers among `servers` meet `condition`, or if there are none."""
         hosts = set(servers)
         electors = [server for server in self.members.electors if server in hosts]
@@ -202,15 +206,17 @@ class ClusterMonitor:
             return
         for event in events:
             if isinstance(event, LeadershipStart):
-                self._progress.log(f"{transition.host} {self._describe_start(event.leadership)}")
+                self._progress.log(f"{transition.host} {self.describe_start(event.leadership)}")
             elif isinstance(event, LeadershipEnd) and not transition.established:
-                self._progress.log(f"{transition.host} {self._describe_end(transition)}")
+                self._progress.log(f"{transition.host} {self.describe_end(transition)}")
 
-    def _describe_start(self, leadership: Leadership) -> str:
-        return describe_start(leadership, self.epoch_word)
+    def describe_start(self, leadership: Leadership, role: str = "leader") -> str:
+        """Returns the phrase that follows a server's name in the progress log when it takes up the leading `role`."""
+        return describe_start(leadership, self.epoch_word, role)
 
-    def _describe_end(self, state: ServerTransition) -> str:
-        return describe_end(state)
+    def describe_end(self, state: ServerTransition, activity: str = "leading") -> str:
+        """Returns the phrase that follows a server's name in the progress log when it stops the leader's `activity`."""
+        return describe_end(state, activity)
 
     def view(self, broken: Iterable[str] = ()) -> ClusterView:
         """Returns a snapshot of the cluster, from which the nemesis picks its targets.
@@ -266,7 +272,7 @@ class ClusterMonitor:
 
         If `servers` includes contenders, one of them must also lead.
         """
-        return self._is_led(servers, self._leaders.converged)
+        return self.is_led(servers, self._leaders.converged)
 
     def has_leader(self, servers: Iterable[str]) -> bool:
         """Returns True if all of `servers` have reported a state, and each group has an established leader.
@@ -274,7 +280,7 @@ class ClusterMonitor:
         Unlike in `converged`, not every server has to follow it. If `servers` includes contenders, one of them
         must also lead.
         """
-        return self._is_led(servers, self._leaders.has_leader)
+        return self.is_led(servers, self._leaders.has_leader)
 
     def reports(self, server: str) -> dict[str | None, ServerTransition | None]:
         """Returns the server's last report for each of its groups, or None for a group with none since it started."""
@@ -330,7 +336,7 @@ class ClusterMonitor:
     def describe(self, servers: Iterable[str]) -> str:
         """Describes each server's last state, such as "n1 follows server 3, n2 is not running (exit 254)"."""
         with self.lock:
-            return ", ".join(f"{server} {self._describe_server(server)}" for server in servers)
+            return ", ".join(f"{server} {self.describe_server(server)}" for server in servers)
 
     def unknown_leaders(self) -> dict[str, str]:
         """Maps each host that reports a leader which is not one of the run's servers to that leader's name."""
@@ -338,7 +344,7 @@ class ClusterMonitor:
             reports = [report for server in self.members.servers for report in self._leaders.reports(server).values()]
         return {report.host: report.unknown_leader for report in reports if report.unknown_leader is not None}
 
-    def _describe_server(self, server: str) -> str:
+    def describe_server(self, server: str) -> str:
         """Returns a phrase about the server's state that can follow its name, such as "was never started"."""
         if self.processes.has_exited(server):
             end = self.processes.last_stop(server)

@@ -94,7 +94,12 @@ def log_period_s(detect_s: float) -> float:
 
 
 class Deployment:
-    """The injectors and servers of one run. As a context manager, it starts the injectors, and cleans up on exit."""
+    """The injectors and servers of one run. As a context manager, it starts the injectors, and cleans up on exit.
+
+    A plug-in's subclass works with `cluster`, `injectors`, `monitor` and `status_poller`. To read another stream from
+    the hosts, it extends `stream_logs`, `on_lines`, `drain_host` and `await_boot`. For servers that somebody else runs,
+    it can also change `on_event`, `clean_up`, `run_heal_command` and `report_leftovers`.
+    """
 
     cleanup_advice = (
         "The server keeps running until the host cleans up by itself. If the injector and its watchdog were both "
@@ -114,14 +119,14 @@ class Deployment:
     ) -> None:
         """`joined` is the system's `Ensemble.joined`."""
         self._joined = {} if joined is None else joined
-        self._cluster = cluster
-        self._monitor = monitor
+        self.cluster = cluster
+        self.monitor = monitor
         self._detect_s = system.profile().timing.detect_s
         self._stop_s, step_down_s = (
             max(FAST_WAIT_MIN_S, wait_s / plan.time.speedup) for wait_s in (DEFAULT_STOP_S, STEP_DOWN_S)
         )
         self.installation = installation = Installation(cluster, system, directory, plan.seed, step_down_s)
-        installation.unstarted.update(self._monitor.contenders)
+        installation.unstarted.update(self.monitor.contenders)
         self.late_services = [host for host, spec in installation.specs.items() if spec.startup.after_leader]
         """The hosts of the services that use the cluster, and so start after it has a leader."""
         self._resting = set(monitor.view().spares)
@@ -131,20 +136,20 @@ class Deployment:
         self.unhealed: set[str] = set()
         """After exit: the hosts whose state is unknown, because they did not answer the cleanup."""
         sandboxes = [spec.sandbox for spec in installation.specs.values() if spec.sandbox]
-        self._injectors = Injectors(
+        self.injectors = Injectors(
             cluster.remotes,
             f"{directory}/injector",
             heal_after_s=plan.nemesis.heal_after_s,
             privilege=cluster.privilege,
-            on_lines=self._on_lines,
-            on_event=self._on_event,
+            on_lines=self.on_lines,
+            on_event=self.on_event,
             services=cluster.services,
             plugins={*plugins_of(plan, system), *(sandbox.plugin for sandbox in sandboxes)},
         )
-        self.intake = Intake(installation.servers, run, directory, self._injectors, monitor)
+        self.intake = Intake(installation.servers, run, directory, self.injectors, monitor)
         has_store = run.replication is not None and run.replication.holds_lock
         self._store = StoreLeader(host for host in run.coordinators if has_store and host in run.services)
-        self.files = ServerFiles(cluster, installation, self._injectors, self.intake, monitor)
+        self.files = ServerFiles(cluster, installation, self.injectors, self.intake, monitor)
         checked = [host for host, release in installation.release_on.items() if installation.health(host, release)]
         self._health_log = HealthLog(checked, monitor)
         self._checked_services = [host for host in checked if host in cluster.services]
@@ -152,11 +157,11 @@ class Deployment:
         timeout = boot_timeout.of_run(plan, system, cluster)
         self.order = StartOrder(installation.specs, cluster.services, checked, monitor, self.files.printed, timeout)
         self.faults = FaultRouter(
-            plan, cluster, system, installation, self._injectors, self.intake, monitor, self._reboot, timeout.restart_s
+            plan, cluster, system, installation, self.injectors, self.intake, monitor, self._reboot, timeout.restart_s
         )
-        self.own_errors = OwnErrors(cluster, directory, self._injectors)
+        self.own_errors = OwnErrors(cluster, directory, self.injectors)
         self._init_output = b""
-        self._status_poller = StatusPoller(
+        self.status_poller = StatusPoller(
             {host: server.status for host, server in self.installation.servers.items() if server.status},
             cluster.current_addresses,
             self.intake.sid_by_identity,
@@ -171,40 +176,41 @@ class Deployment:
 
     def __enter__(self) -> Deployment:
         try:
-            self._cluster.on_each_host(lambda host: self.installation.folders[host].make())
-            self._injectors.start()
+            self.cluster.on_each_host(lambda host: self.installation.folders[host].make())
+            self.injectors.start()
         except BaseException:
-            self._remove()
+            self.clean_up()
             raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._remove()
+        self.clean_up()
 
-    def _remove(self) -> None:
+    def clean_up(self) -> None:
         """Undoes all faults, stops the injectors, and deletes the run's folder on the hosts unless it is kept."""
-        self._status_poller.stop()
+        self.status_poller.stop()
         self.faults.rejoin_checks.stop()
         self.still_broken += self.faults.power.close()
         self.own_errors.collect()  # if the run failed before its first phase, nobody has asked for them yet
         unclean = set()
-        for host, answer in self._injectors.shutdown().items():
+        for host, answer in self.injectors.shutdown().items():
             if not answer.ok:
                 LOG.warning("%s: the injector did not exit cleanly: %s", host, answer.error)
                 if not self._heal(host):
                     unclean.add(host)  # its folder tells `onethrone heal` what to undo
         for problem in self.still_broken:
-            self._monitor.log(problem)
-        if self._cluster.keep:
+            self.monitor.log(problem)
+        if self.cluster.keep:
             return
-        failed = self._cluster.on_each_host(
+        failed = self.cluster.on_each_host(
             lambda host: None if host in unclean else self.installation.folders[host].remove(), raises=False
         )
-        self._report_leftovers(failed)
+        self.report_leftovers(failed)
 
-    def _report_leftovers(self, failed: Mapping[str, str]) -> None:
+    def report_leftovers(self, failed: Mapping[str, str]) -> None:
+        """Tells the user where the run's folder could not be deleted. `failed` maps each such host to the reason."""
         for host, problem in failed.items():
-            self._monitor.announce(
+            self.monitor.announce(
                 f"{host}: could not remove {self.installation.directory} ({problem}); run `onethrone heal` to remove it"
             )
 
@@ -214,22 +220,22 @@ class Deployment:
         Returns False if the run's folder must stay, because something is still broken or the host did not answer.
         """
         try:
-            outcome = self._run_heal_command(host)
+            outcome = self.run_heal_command(host)
         except (*UNREACHABLE, ValueError) as error:
             LOG.warning("%s: could not undo the faults: %s", host, error)
-            self._monitor.announce(
+            self.monitor.announce(
                 f"{host}: lost contact with the fault injector, and cannot clean up the host now. {self.cleanup_advice}"
             )
             self.unhealed.add(host)
             return not isinstance(error, ConnectionLost | DeadlinePassed)  # `onethrone heal` can retry later
         if pids := ", ".join(map(str, outcome.get("ended", ()))):
-            self._monitor.announce(f"{host}: stopped the server that the fault injector left running (process {pids})")
+            self.monitor.announce(f"{host}: stopped the server that the fault injector left running (process {pids})")
         self.still_broken += [f"{host}: {problem}" for problem in outcome.get("stuck", ())]
         return not outcome.get("stuck")
 
-    def _run_heal_command(self, host: str) -> dict[str, Any]:
+    def run_heal_command(self, host: str) -> dict[str, Any]:
         """Returns the result of `watchdog.heal_folder` on the host. Raises one of UNREACHABLE, or ValueError."""
-        remote, privilege = self._cluster.remotes[host], self._cluster.privilege[host]
+        remote, privilege = self.cluster.remotes[host], self.cluster.privilege[host]
         folder = SharedFolder(remote, privilege, self.installation.directory, deadline_s=leftovers.DEADLINE_S)
         return json.loads(folder.run(_HEAL)) or {}
 
@@ -237,10 +243,10 @@ class Deployment:
 
     def set_names(self, deadline_s: float) -> None:
         """Makes the servers' DNS names resolve on all hosts, if they have resolvers. Raises HostError, UsageError."""
-        if dns_names.has_resolvers(self._cluster):
+        if dns_names.has_resolvers(self.cluster):
             specs = self.installation.specs
-            requests = {host: dns_names.records(self._cluster, specs, host) for host in specs}
-            self._injectors.expect_all(requests, deadline_s)
+            requests = {host: dns_names.records(self.cluster, specs, host) for host in specs}
+            self.injectors.expect_all(requests, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
         """Uploads all files, and starts the servers and services in dependency order.
@@ -249,13 +255,13 @@ class Deployment:
         Raises HostError and SetupFailed.
         """
         self.installation.unstarted.update(self.installation.specs)
-        self._cluster.on_each_host(self.installation.upload_files)
-        self._stream_logs()
+        self.cluster.on_each_host(self.installation.upload_files)
+        self.stream_logs()
         self._define(self._resting, deadline_s)
-        later = (*self._monitor.contenders, *self._resting, *self.late_services)
+        later = (*self.monitor.contenders, *self._resting, *self.late_services)
         hosts = [host for host in self.installation.specs if host not in later]
         self.order.start(hosts, lambda ready: self.start(ready, deadline_s))
-        self._status_poller.start()
+        self.status_poller.start()
 
     def start_late_services(self, deadline_s: float) -> None:
         """Starts all `late_services` at once. Raises HostError."""
@@ -269,7 +275,7 @@ class Deployment:
         """Starts the servers or services on these hosts at once. Raises HostError if one does not start."""
         self.installation.unstarted.difference_update(hosts)
         requests = {host: {"do": "start", "server": self._start_definition(host)} for host in hosts}
-        for host, answer in self._injectors.send_all(requests, deadline_s).items():
+        for host, answer in self.injectors.send_all(requests, deadline_s).items():
             if host in self.installation.servers or not self.order.is_gone(host):  # a job may be over at once
                 answer.expect()
 
@@ -282,28 +288,28 @@ class Deployment:
         """
         is_used = host not in self.installation.unstarted
         self.leave(host, deadline_s)
-        self._injectors[host].catch_up(deadline_s)  # the old server's last lines belong to the old parser
+        self.injectors[host].catch_up(deadline_s)  # the old server's last lines belong to the old parser
         self._joined[host] = members
         spec = self.installation.replace_server(host, members)
         self.intake.replace_server(host, spec)
-        self._status_poller.replace_query(host, spec.status)
+        self.status_poller.replace_query(host, spec.status)
         self.installation.unstarted.discard(host)
         self._define([host], deadline_s, empty=is_used and bool(spec.data_dir or not spec.before_join))
         if spec.before_join:
-            remote = self._cluster.remotes[host]
+            remote = self.cluster.remotes[host]
             command = remote.limited(deadline_s, *self.installation.with_programs(host, spec.before_join))
-            remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s + 3, input=self._init_output)
+            remote.run(self.cluster.privilege[host] + command, deadline_s=deadline_s + 3, input=self._init_output)
         self._resting.discard(host)
-        answer = self._injectors.send_all({host: Request(do="start")}, deadline_s)[host]
+        answer = self.injectors.send_all({host: Request(do="start")}, deadline_s)[host]
         answer.expect()
         if faults := answer.verified.get("held_down_by"):
-            self._monitor.log(f"the new server on {host} will start after the end of {', '.join(faults)}")
+            self.monitor.log(f"the new server on {host} will start after the end of {', '.join(faults)}")
 
     def leave(self, host: str, deadline_s: float) -> None:
         """Stops the host's server, if it is running. Only `join` starts a server there again. Raises HostError."""
         self._resting.add(host)
-        how = "kill" if self._monitor.processes.is_paused(host) else "stop"
-        self._injectors.expect_all({host: Request(do="stop", how=how)}, deadline_s)
+        how = "kill" if self.monitor.processes.is_paused(host) else "stop"
+        self.injectors.expect_all({host: Request(do="stop", how=how)}, deadline_s)
 
     def _define(self, hosts: Collection[str], deadline_s: float, *, empty: bool = False) -> None:
         """Describes servers to their injectors without starting them, so that faults can already apply to them.
@@ -311,17 +317,17 @@ class Deployment:
         With `empty`, the injector also clears the server's data.
         """
         requests = {host: Request(do="define", server=self._start_definition(host), empty=empty) for host in hosts}
-        self._injectors.expect_all(requests, deadline_s)
+        self.injectors.expect_all(requests, deadline_s)
 
     @contextlib.contextmanager
     def access(self, host: str, deadline_s: float) -> Iterator[ServerAccess]:
         """Yields the handle that `ServerSpec.membership` uses to connect to the host and run commands there."""
 
         def run(argv: Sequence[str]) -> str:
-            remote, argv = self._cluster.remotes[host], self.faults.moves.with_current_addresses(host, argv)
+            remote, argv = self.cluster.remotes[host], self.faults.moves.with_current_addresses(host, argv)
             command = remote.limited(deadline_s, *self.installation.with_programs(host, argv))
             try:
-                result = remote.run(self._cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
+                result = remote.run(self.cluster.privilege[host] + command, deadline_s=deadline_s, check=False)
             except DeadlinePassed:  # its message quotes all our wrappers
                 raise OutcomeUnknown(f"the command timed out after {deadline_s:g} s") from None
             if result.status != 0:
@@ -330,30 +336,30 @@ class Deployment:
                 raise error(why or f"the command failed with exit code {result.status}")
             return result.stdout.decode(errors="replace")
 
-        with self._status_poller.connecting(host) as connect:
+        with self.status_poller.connecting(host) as connect:
             yield ServerAccess(host, connect, run, deadline_s)
 
-    def _stream_logs(self) -> None:
+    def stream_logs(self) -> None:
         """Tells the injectors to start streaming the logs of servers and services."""
         for host in self.installation.servers:
-            self._injectors[host].tail(EVENTS, self.intake.log_path(host), period_s=self.log_period_s)
-        for host in self._cluster.services:
+            self.injectors[host].tail(EVENTS, self.intake.log_path(host), period_s=self.log_period_s)
+        for host in self.cluster.services:
             path = self.installation.specs[host].parser().path
-            self._injectors[host].tail(
+            self.injectors[host].tail(
                 SERVICE_LOG, f"{self.installation.directory}/{path}", period_s=SERVICE_LOG_PERIOD_S
             )
 
     def init(self) -> None:
         """Runs the `ServerSpec.init` commands that form the cluster, if the system has any. Raises HarnessError."""
         members = {
-            host: server for host, server in self.installation.servers.items() if self._monitor.members.is_member(host)
+            host: server for host, server in self.installation.servers.items() if self.monitor.members.is_member(host)
         }
         within_s = float(math.ceil(self.order.time_left_s(time.monotonic())))
         if any(map(self.order.is_gone, members)) and not self.installation.unstarted.isdisjoint(members):
             return  # the others will never start, and the caller reports the exit
         commands = {host: server.init(within_s) for host, server in members.items() if server.init}
         if any(commands.values()):
-            self._monitor.log("initializing the cluster")
+            self.monitor.log("initializing the cluster")
         for round_ in itertools.zip_longest(*commands.values()):
             for host, argv in zip(commands, round_, strict=True):
                 if argv:
@@ -361,8 +367,8 @@ class Deployment:
 
     def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, within_s: float) -> bytes:
         """Runs one initialization command on the host as root, and returns its output. Raises HarnessError."""
-        remote, deadline_s = self._cluster.remotes[host], within_s + INIT_GRACE_S
-        command = self._cluster.privilege[host] + remote.limited(
+        remote, deadline_s = self.cluster.remotes[host], within_s + INIT_GRACE_S
+        command = self.cluster.privilege[host] + remote.limited(
             deadline_s, *self.installation.with_programs(host, argv)
         )
         result = remote.run(command, deadline_s=deadline_s + 3, input=stdin, check=False)
@@ -378,7 +384,7 @@ class Deployment:
 
     def prepare(self, deadline_s: float) -> bool:
         """Runs the system's `prepare` command on the first host. Returns False if it has none. Raises HostError."""
-        host, remote = next(iter(self._cluster.remotes.items()))
+        host, remote = next(iter(self.cluster.remotes.items()))
         command = self.installation.servers[host].prepare
         if command:
             remote.run(shlex.join(self.installation.with_programs(host, command)), deadline_s=deadline_s)
@@ -395,16 +401,17 @@ class Deployment:
         request = Request(do="watch-health", for_s=WATCH_HEALTH_S if self._is_watching_health else 0)
         for host in self._checked_services:
             if host not in self.installation.unstarted:
-                self._injectors[host].send(self._injectors[host].prepare(request))
+                self.injectors[host].send(self.injectors[host].prepare(request))
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
         """Fetches all pending lines while the servers keep running, and returns line counts like `Intake.drain`."""
-        failed = self._cluster.on_each_host(lambda host: self._drain(host, deadline_s), raises=False)
+        failed = self.cluster.on_each_host(lambda host: self.drain_host(host, deadline_s), raises=False)
         received = {host: self.intake.received(host) for host in self.installation.servers}
         return {host: {"sent": None if host in failed else n, "received": n} for host, n in received.items()}
 
-    def _drain(self, host: str, deadline_s: float) -> None:
-        self._injectors[host].request("drain", deadline_s).expect()
+    def drain_host(self, host: str, deadline_s: float) -> None:
+        """Waits until the host has sent the pending lines of all its streams. Raises HostError."""
+        self.injectors[host].request("drain", deadline_s).expect()
 
     def stop_servers(self, deadline_s: float) -> None:
         """Stops every server gracefully, and then the services. An injector kills a server that does not exit.
@@ -412,21 +419,21 @@ class Deployment:
         Contenders stop first, and the leader is the last server to stop. Otherwise it might hand over its leadership,
         which is not an election under test, or wait for a successor that has exited, as etcd does for 7 s.
         """
-        self._status_poller.stop()
+        self.status_poller.stop()
         self.faults.rejoin_checks.stop()
         self.order.on_shutdown()
         self.intake.shutdown_ns = self.intake.shutdown_ns or time.monotonic_ns()
-        stop, leader = Request(do="stop", how="stop"), self._monitor.leader()
-        others = (*self._monitor.contenders, *self.installation.unstarted, leader)
+        stop, leader = Request(do="stop", how="stop"), self.monitor.leader()
+        others = (*self.monitor.contenders, *self.installation.unstarted, leader)
         followers = [host for host in self.installation.servers if host not in others]
-        answers = self._injectors.send_all(dict.fromkeys(self._monitor.contenders, stop), deadline_s)
-        answers |= self._injectors.send_all({host: {**stop, "stop_s": self._stop_s} for host in followers}, deadline_s)
+        answers = self.injectors.send_all(dict.fromkeys(self.monitor.contenders, stop), deadline_s)
+        answers |= self.injectors.send_all({host: {**stop, "stop_s": self._stop_s} for host in followers}, deadline_s)
         if leader is not None:
-            stop_s = min(self._stop_s, LAST_STOP_S) * self._injectors[leader].slowness
-            answers |= self._injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)
-        services = [host for host in self._cluster.services if host not in self.installation.unstarted]
+            stop_s = min(self._stop_s, LAST_STOP_S) * self.injectors[leader].slowness
+            answers |= self.injectors.send_all({leader: {**stop, "stop_s": stop_s}}, deadline_s)
+        services = [host for host in self.cluster.services if host not in self.installation.unstarted]
         at_once = {**stop, "stop_s": 0}  # nothing that a service saves is needed, and a shell may ignore SIGTERM
-        answers |= self._injectors.send_all(dict.fromkeys(services, at_once), deadline_s)
+        answers |= self.injectors.send_all(dict.fromkeys(services, at_once), deadline_s)
         for host, answer in answers.items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)
@@ -435,23 +442,23 @@ class Deployment:
 
     def _reboot(self, host: str, log_tails: str) -> None:
         """Waits for a host to boot after a power cut, and restarts its injector and server. Raises HostError."""
-        offsets = self._await_boot(host, log_tails)
+        offsets = self.await_boot(host, log_tails)
         self.installation.reinstall(host)
-        self._injectors.restart(host, offsets)
+        self.injectors.restart(host, offsets)
         self.faults.start_latency(reboots.DEADLINE_S, [host])
         if host in self._resting:
             self._define([host], reboots.DEADLINE_S)
             return
-        self._injectors[host].request(
+        self.injectors[host].request(
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()
 
-    def _await_boot(self, host: str, log_tails: str) -> dict[str, tuple[int, int]]:
+    def await_boot(self, host: str, log_tails: str) -> dict[str, tuple[int, int]]:
         """Waits for a host to boot, and returns the position at which each of its streams continues."""
         folder, path = self.installation.folders[host], self.intake.log_path(host)
-        return {EVENTS: reboots.await_boot(self._cluster.remotes[host], folder, path, log_tails)}
+        return {EVENTS: reboots.await_boot(self.cluster.remotes[host], folder, path, log_tails)}
 
-    def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
+    def on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
         """Routes new lines from a host by their stream: to the DCS leader tracker, or the intake."""
         if stream == SERVICE_LOG:
             self._on_service_lines(host, lines)
@@ -464,9 +471,9 @@ class Deployment:
         if host in self._store.hosts:
             for line in (line for line in lines if isinstance(line, str)):
                 self._store.feed(host, line)
-            self._monitor.leading_coordinator = self._store.leader
+            self.monitor.leading_coordinator = self._store.leader
 
-    def _on_event(self, host: str, event: dict[str, Any]) -> None:
+    def on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles an injector's event about an upgrade or a connection, and passes others to `intake` and `order`."""
         if event["event"] == "upgraded":  # after the last line of the old release, and before the first of the new one
             release = self.installation.release_on[host] = self.installation.releases[event["version"]]
@@ -486,7 +493,7 @@ class Deployment:
     def _on_peer(self, host: str, event: dict[str, Any]) -> None:
         """Records that one host has connected to another, unless it may be our own client connecting to the proxy."""
         installation = self.installation
-        for peer, addresses in self._cluster.current_addresses.items():
+        for peer, addresses in self.cluster.current_addresses.items():
             if event["address"] not in addresses:
                 continue
             source, target = (peer, host) if event["inbound"] else (host, peer)
@@ -500,8 +507,8 @@ class Deployment:
         Only the controller knows whether it had rejoined. The answer is not awaited, as that would block the host's
         events.
         """
-        if host in self._monitor.processes.rejoining and not self._monitor.members.may_be_removed(host):
-            injector = self._injectors[host]
+        if host in self.monitor.processes.rejoining and not self.monitor.members.may_be_removed(host):
+            injector = self.injectors[host]
             injector.send(injector.prepare(Request(do="retry")))
 
 

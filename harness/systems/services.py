@@ -179,12 +179,12 @@ class WithMoreServices:
 
     def __init__(self, system: System, services: Sequence[ServerSpec]) -> None:
         self.system = system
-        self._services = services
+        self.added_services = services
 
     def profile(self) -> Profile:
         """Returns the wrapped system's profile, with all services."""
         profile = self.system.profile()
-        return replace(profile, services=(*profile.services, *self._services))
+        return replace(profile, services=(*profile.services, *self.added_services))
 
     def server(self, host: str) -> ServerSpec:
         """Returns the wrapped system's spec for this host."""

@@ -10,50 +10,55 @@ from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknow
 
 
 class ClientSession:
-    """One session over one connection, for one thread: the part of `RegisterClient` that is the same everywhere."""
+    """One session over one connection, for one thread: the part of `RegisterClient` that is the same everywhere.
+
+    A subclass calls `check_usable` before it sends a request over `connection`. If it cannot tell whether the request
+    took effect, it raises the result of `fail`.
+    """
 
     def __init__(self, connection: SocketLike, deadline_s: float) -> None:
-        self._connection = connection
-        self._deadline_s = deadline_s
-        self._closed_because = ""
+        self.connection = connection
+        self.deadline_s = deadline_s
+        """The default timeout of a call, in seconds."""
+        self.closed_because = ""
         """Why the session was closed; empty while it is usable."""
 
     @property
     def usable(self) -> bool:
         """False once the session was closed, or a call ended with an unknown outcome."""
-        return not self._closed_because
+        return not self.closed_because
 
     def close(self) -> None:
         """Marks the session as closed, and disconnects."""
-        self._closed_because = self._closed_because or "closed"
-        disconnect(self._connection)
+        self.closed_because = self.closed_because or "closed"
+        disconnect(self.connection)
 
     def abort(self) -> None:
         """Disconnects, which interrupts the call in progress. Any thread may call this."""
-        disconnect(self._connection)
+        disconnect(self.connection)
 
-    def _check_usable(self) -> None:
+    def check_usable(self) -> None:
         """Raise `OperationFailed` if the session is closed, because then nothing is sent."""
-        if self._closed_because:
-            raise OperationFailed(f"not sent: the session is closed ({self._closed_because})")
+        if self.closed_because:
+            raise OperationFailed(f"not sent: the session is closed ({self.closed_because})")
 
-    def _fail(self, reason: str, code: int | None = None) -> OutcomeUnknown:
+    def fail(self, reason: str, code: int | None = None) -> OutcomeUnknown:
         """Mark the session as unusable, and return the exception for the caller to raise."""
-        self._closed_because = self._closed_because or reason
+        self.closed_because = self.closed_because or reason
         return OutcomeUnknown(reason, code)
 
-    def _exchange_line(self, request: bytes, deadline_s: float, bytes_max: int) -> bytes:
+    def exchange_line(self, request: bytes, deadline_s: float, bytes_max: int) -> bytes:
         """Sends a request line, and returns the response line of at most `bytes_max`. Raises OSError or EOFError.
 
         The server must send nothing except responses.
         """
         deadline = time.monotonic() + deadline_s
-        self._connection.settimeout(max(0.01, deadline_s))
-        self._connection.sendall(request + b"\n")
+        self.connection.settimeout(max(0.01, deadline_s))
+        self.connection.sendall(request + b"\n")
         response = bytearray()
         while not response.endswith(b"\n"):
-            self._connection.settimeout(remaining_s(deadline))
-            data = self._connection.recv(1 << 16)
+            self.connection.settimeout(remaining_s(deadline))
+            data = self.connection.recv(1 << 16)
             response += data
             if not data or len(response) > bytes_max:
                 raise EOFError("the response is truncated or too long")

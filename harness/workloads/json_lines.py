@@ -33,28 +33,28 @@ class JsonLinesRegisters(ClientSession):
     """A session that writes and reads registers by the JSON lines protocol. Implements `RegisterClient`."""
 
     def write(self, value: int) -> None:
-        self.call("write", value, self._deadline_s)
+        self.call("write", value, self.deadline_s)
 
     def read(self, value: int) -> int | None:
-        return value if self.call("read", value, self._deadline_s) is True else None
+        return value if self.call("read", value, self.deadline_s) is True else None
 
     def read_all(self, deadline_s: float) -> list[int]:
         values = self.call("read_all", 1, deadline_s)
         if not isinstance(values, list) or not all(type(value) is int for value in values):
-            raise self._fail("the response is not a list of numbers")
+            raise self.fail("the response is not a list of numbers")
         return values
 
     def call(self, operation: str, value: int | str, deadline_s: float) -> Any:
         """Send one request, and return its result. Raises `ClientError`."""
-        self._check_usable()
+        self.check_usable()
         request = json.dumps({operation: value}).encode()
         try:
-            response = json.loads(self._exchange_line(request, deadline_s, RESPONSE_BYTES_MAX))
+            response = json.loads(self.exchange_line(request, deadline_s, RESPONSE_BYTES_MAX))
             ((outcome, result),) = response.items()
         except (OSError, EOFError, ValueError, AttributeError, RecursionError) as error:
-            raise self._fail(describe_error(error)) from None
+            raise self.fail(describe_error(error)) from None
         if outcome == "refused":
             raise OperationFailed(str(result))
         if outcome != "done":
-            raise self._fail(str(result))
+            raise self.fail(str(result))
         return result

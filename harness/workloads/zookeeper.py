@@ -143,7 +143,7 @@ class ZooKeeperClient(ClientSession):
                 self._call(SET_DATA, _string(path) + _buffer(data) + struct.pack(">i", version), deadline_s)
             return True  # a conflict has raised NodeExists or BadVersion
 
-        return append_by_cas(value, self._deadline_s, lambda: self._versioned_data(path), swap)
+        return append_by_cas(value, self.deadline_s, lambda: self._versioned_data(path), swap)
 
     def _versioned_data(self, path: str) -> tuple[bytes, int]:
         """Returns the node's data and version, or empty data and -1 if the node does not exist."""
@@ -169,7 +169,7 @@ class ZooKeeperClient(ClientSession):
     def _stat(self, reply: bytes) -> ZnodeStat:
         """Parses the stat at the start of `reply`. Raises `OutcomeUnknown` if it is too short."""
         if len(reply) < 36:
-            raise self._fail(f"the node's stat is too short ({len(reply)} bytes)")
+            raise self.fail(f"the node's stat is too short ({len(reply)} bytes)")
         czxid, mzxid, _, _, version = struct.unpack_from(">qqqqi", reply)
         return ZnodeStat(czxid, mzxid, version)
 
@@ -183,7 +183,7 @@ class ZooKeeperClient(ClientSession):
                 name, offset = _read_buffer(reply, offset)
                 names.append(name.decode())
         except (struct.error, ValueError) as error:
-            raise self._fail(f"cannot parse the list of children: {error}") from None
+            raise self.fail(f"cannot parse the list of children: {error}") from None
         return names
 
     def sync(self, path: str, deadline_s: float | None = None) -> None:
@@ -201,7 +201,7 @@ class ZooKeeperClient(ClientSession):
 
     def close(self) -> None:
         """Close the session cleanly if the server responds within a second, and disconnect."""
-        if not self._closed_because:
+        if not self.closed_because:
             with contextlib.suppress(ClientError):  # without an answer the session expires by itself
                 self._call(CLOSE_SESSION, b"", 1.0)
         super().close()
@@ -220,8 +220,8 @@ class ZooKeeperClient(ClientSession):
         Without `deadline_s`, the session's timeout applies. Raises `OperationFailed` if the request certainly had no
         effect, and `OutcomeUnknown` for any other error.
         """
-        self._check_usable()
-        deadline = time.monotonic() + (self._deadline_s if deadline_s is None else deadline_s)
+        self.check_usable()
+        deadline = time.monotonic() + (self.deadline_s if deadline_s is None else deadline_s)
         if xid is None:
             self._xid += 1
             xid = self._xid
@@ -229,12 +229,12 @@ class ZooKeeperClient(ClientSession):
         while True:
             reply = self._receive(deadline)
             if len(reply) < 16:
-                raise self._fail(f"the reply has only {len(reply)} bytes, but a header needs 16")
+                raise self.fail(f"the reply has only {len(reply)} bytes, but a header needs 16")
             reply_xid, zxid, code = struct.unpack_from(">iqi", reply)
             if reply_xid == xid:
                 break
             if reply_xid not in (PING_XID, WATCH_XID):
-                raise self._fail(f"received a reply to request {reply_xid} while waiting for request {xid}")
+                raise self.fail(f"received a reply to request {reply_xid} while waiting for request {xid}")
         if zxid > 0:
             self.last_zxid = zxid
         if code == OK:
@@ -242,21 +242,21 @@ class ZooKeeperClient(ClientSession):
         name = f"{_ERROR_NAMES.get(code, 'error')} ({code})"
         if code in _CERTAINLY_NOT_DONE:
             raise OperationFailed(name, code)
-        raise self._fail(name, code)
+        raise self.fail(name, code)
 
     def _send(self, packet: bytes, deadline: float) -> None:
         """Sends a length-prefixed packet before `deadline`. Raises `OutcomeUnknown`."""
         try:
-            self._connection.settimeout(max(0.001, deadline - time.monotonic()))
-            self._connection.sendall(struct.pack(">i", len(packet)) + packet)
+            self.connection.settimeout(max(0.001, deadline - time.monotonic()))
+            self.connection.sendall(struct.pack(">i", len(packet)) + packet)
         except (OSError, EOFError) as error:
-            raise self._fail(f"sending: {describe_error(error)}") from None
+            raise self.fail(f"sending: {describe_error(error)}") from None
 
     def _receive(self, deadline: float) -> bytes:
         """Receives one length-prefixed packet before `deadline`, and returns its contents. Raises `OutcomeUnknown`."""
         (length,) = struct.unpack(">i", self._receive_exactly(4, deadline))
         if not 0 <= length <= REPLY_BYTES_MAX:
-            raise self._fail(f"invalid packet length: {length} bytes")
+            raise self.fail(f"invalid packet length: {length} bytes")
         return self._receive_exactly(length, deadline)
 
     def _receive_exactly(self, count: int, deadline: float) -> bytes:
@@ -266,14 +266,14 @@ class ZooKeeperClient(ClientSession):
         while len(self._buffer) < count:
             remaining_s = deadline - time.monotonic()
             if remaining_s <= 0:
-                raise self._fail("no answer in time")
+                raise self.fail("no answer in time")
             try:
-                self._connection.settimeout(remaining_s)
-                data = self._connection.recv(65536)
+                self.connection.settimeout(remaining_s)
+                data = self.connection.recv(65536)
             except (OSError, EOFError) as error:
-                raise self._fail(f"waiting for the answer: {describe_error(error)}") from None
+                raise self.fail(f"waiting for the answer: {describe_error(error)}") from None
             if not data:
-                raise self._fail("the server closed the connection")
+                raise self.fail("the server closed the connection")
             self._buffer += data
         packet = bytes(self._buffer[:count])
         del self._buffer[:count]
@@ -284,7 +284,7 @@ class ZooKeeperClient(ClientSession):
         try:
             return _read_buffer(reply, 0)[0]
         except (struct.error, ValueError) as error:
-            raise self._fail(f"cannot parse the reply: {error}") from None
+            raise self.fail(f"cannot parse the reply: {error}") from None
 
 
 def _string(text: str) -> bytes:

@@ -55,17 +55,17 @@ class AttachedDeployment(Deployment):
         New lines wait on the host until the initial states are in the history. Otherwise the `started` op would erase
         what such a line reported, and log readers do not repeat a report. Raises HostError.
         """
-        self._cluster.on_each_host(self.installation.upload_files)
+        self.cluster.on_each_host(self.installation.upload_files)
         self._attach_to(self._attached_hosts, deadline_s)
         states = self._attached.current_states(self.intake.parsers)
         for name, sid in self.intake.sids.items():
-            self._monitor.report(name, "started", {"sid": sid}, controller_ns=self._discovered_ns)
+            self.monitor.report(name, "started", {"sid": sid}, controller_ns=self._discovered_ns)
             for state in states[name]:
-                self._monitor.report(
+                self.monitor.report(
                     name, "state", state.value(sid, self.intake.sid_by_identity), controller_ns=self._discovered_ns + 1
                 )
-        self._stream_logs()
-        self._status_poller.start()
+        self.stream_logs()
+        self.status_poller.start()
 
     def _attach_to(self, hosts: Sequence[str], deadline_s: float) -> None:
         """Starts the helper processes on these hosts, and makes their injectors find the servers. Raises HostError."""
@@ -78,23 +78,23 @@ class AttachedDeployment(Deployment):
                 pollers[host] = {"do": "start", "server": _helper_definition(POLLER, poller, environment)}
             servers[host] = {"do": "attach", "server": self._attached.injector_spec(host)}
         for requests in (streamers, pollers, servers):
-            self._injectors.expect_all(requests, deadline_s)
+            self.injectors.expect_all(requests, deadline_s)
 
     def stop_servers(self, deadline_s: float) -> None:
         """Makes sure that every server is running as it was before the run, and stops the helper processes."""
-        self._status_poller.stop()
+        self.status_poller.stop()
         self.order.on_shutdown()
-        for host, answer in self._injectors.request_all("stop", deadline_s, stop_s=0).items():
+        for host, answer in self.injectors.request_all("stop", deadline_s, stop_s=0).items():
             if not answer.ok and host in self._attached_hosts:
                 self.intake.fail(host, f"the server could not be restored to its original state: {answer.error}")
         for program in (LOG_STREAMER, POLLER):
-            self._injectors.request_all("stop", deadline_s, name=program)
+            self.injectors.request_all("stop", deadline_s, name=program)
 
-    def _on_event(self, host: str, event: dict[str, Any]) -> None:
+    def on_event(self, host: str, event: dict[str, Any]) -> None:
         """Makes the run incomplete if a helper process exits unexpectedly. Handles other events as usual."""
         program = event.get("server")
         if event["event"] != "stopped" or program not in (LOG_STREAMER, POLLER):
-            super()._on_event(host, event)
+            super().on_event(host, event)
         elif not event["asked"]:
             self.intake.fail(
                 host, f"the helper process that monitors the server exited ({event['how']} {event['code']})"

@@ -103,11 +103,11 @@ class EtcdSession(ClientSession):
 
         Raises `OperationFailed` if the request certainly had no effect, and `OutcomeUnknown` for any other error.
         """
-        self._check_usable()
+        self.check_usable()
         body = json.dumps(request).encode()
         authorization = f"Authorization: {token}\r\n" if token else ""
         head = f"POST /v3/{endpoint} HTTP/1.1\r\nHost: etcd\r\n{authorization}Content-Length: {len(body)}\r\n\r\n"
-        stream = _Stream(self._connection, time.monotonic() + deadline_s)
+        stream = _Stream(self.connection, time.monotonic() + deadline_s)
         try:
             stream.sendall(head.encode() + body)
             response = http.client.HTTPResponse(stream, method="POST")  # type: ignore[arg-type]  # all that it needs
@@ -119,15 +119,15 @@ class EtcdSession(ClientSession):
             if not isinstance(result, dict):
                 raise ValueError("the response is not a JSON object")
             if response.will_close:
-                self._closed_because = "the server closed the connection"
+                self.closed_because = "the server closed the connection"
         except (OSError, EOFError, http.client.HTTPException, ValueError, RecursionError) as error:
-            raise self._fail(describe_error(error)) from None
+            raise self.fail(describe_error(error)) from None
         if response.status == http.client.OK:
             return result
         code, reason = result.get("code"), str(result.get("error") or result.get("message") or response.reason)
         if (code in _REFUSED and _OVER_QUOTA not in reason) or endpoint == "auth/authenticate":
             raise OperationFailed(reason, code)
-        raise self._fail(reason, code if isinstance(code, int) else None)
+        raise self.fail(reason, code if isinstance(code, int) else None)
 
 
 class EtcdRegisters(EtcdSession):
@@ -139,12 +139,12 @@ class EtcdRegisters(EtcdSession):
 
     def write(self, value: int) -> None:
         """Puts the key for `value`."""
-        self.call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
+        self.call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self.deadline_s)
 
     def read(self, value: int) -> int | None:
         """Returns the number stored in the key for `value`, or None if that key does not exist."""
         request = {"key": _base64(_key(value)), "serializable": self._serializable}
-        response = self.call("kv/range", request, self._deadline_s)
+        response = self.call("kv/range", request, self.deadline_s)
         for pair in response.get("kvs", ()):
             return int(base64.b64decode(pair["value"]))
         return None
@@ -160,7 +160,7 @@ class EtcdRegisters(EtcdSession):
         name = {"key": _base64(b"onethrone-lists/%d" % key)}
 
         def read() -> tuple[bytes, int]:
-            response = self.call("kv/range", {**name, "serializable": self._serializable}, self._deadline_s)
+            response = self.call("kv/range", {**name, "serializable": self._serializable}, self.deadline_s)
             (pair,) = response.get("kvs") or [{}]
             return base64.b64decode(pair.get("value", "")), int(pair.get("version", 0))
 
@@ -169,7 +169,7 @@ class EtcdRegisters(EtcdSession):
             request = {"compare": [compare], "success": [{"request_put": {**name, "value": _base64(data)}}]}
             return bool(self.call("kv/txn", request, deadline_s).get("succeeded"))
 
-        return append_by_cas(value, self._deadline_s, read, swap)
+        return append_by_cas(value, self.deadline_s, read, swap)
 
 
 class _Stream(io.RawIOBase):

@@ -74,7 +74,7 @@ class NatsRegisters(ClientSession):
 
     def write(self, value: int) -> None:
         """Publishes a message for `value`, and waits until its stream acknowledges it."""
-        response = self._request(f"{self._stream(value)}.{value}", {"value": value}, self._deadline_s)
+        response = self._request(f"{self._stream(value)}.{value}", {"value": value}, self.deadline_s)
         self._check_acknowledged(response)
 
     def read(self, value: int) -> int | None:
@@ -102,17 +102,17 @@ class NatsRegisters(ClientSession):
             self._check_acknowledged(response)
             return True
 
-        return append_by_cas(value, self._deadline_s, read, swap)
+        return append_by_cas(value, self.deadline_s, read, swap)
 
     def _check_acknowledged(self, response: dict[str, Any]) -> None:
         """Raises `OutcomeUnknown`, and makes the session unusable, unless the response acknowledges a publish."""
         if not response.get("seq"):  # an error comes with the sequence number 0
-            raise self._fail(_error_text(response))
+            raise self.fail(_error_text(response))
 
     def _last_message(self, subject: str) -> dict[str, Any] | None:
         """Returns the last stored message with this NATS subject, or None if there is none. Raises `ClientError`."""
         stream, body = subject.partition(".")[0], {"last_by_subj": subject}
-        response = self._request(f"$JS.API.STREAM.MSG.GET.{stream}", body, self._deadline_s)
+        response = self._request(f"$JS.API.STREAM.MSG.GET.{stream}", body, self.deadline_s)
         if "message" in response:
             return dict(response["message"])
         if response.get("error", {}).get("err_code") == NOT_FOUND:
@@ -147,13 +147,13 @@ class NatsRegisters(ClientSession):
         Raises `OperationFailed` if the session is closed or there are no responders, and `OutcomeUnknown` for other
         errors.
         """
-        self._check_usable()
+        self.check_usable()
         try:
             return self._session.request_json(subject, body, deadline_s, header)
         except NoResponders as error:
             raise OperationFailed(str(error)) from None
         except (OSError, EOFError, NatsError) as error:
-            raise self._fail(describe_error(error)) from None
+            raise self.fail(describe_error(error)) from None
 
 
 def _is_from_leader(cluster: dict[str, Any]) -> bool:

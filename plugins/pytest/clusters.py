@@ -89,7 +89,7 @@ class Use:
 
     def raise_caught_violation(self) -> None:
         """Raises the cluster's last violation if no test has failed for it, because the user's code caught it."""
-        if (error := self.cluster._violated) and not self.violated:
+        if (error := self.cluster.last_raised) and not self.violated:
             self.violated = self.broken = True
             raise error
 
@@ -353,7 +353,7 @@ class Clusters:
         if error and ours:
             has_frames = _trim_our_frames(error.tb)
         if error and error.errisinstance(GuaranteeViolated) and (use := _state(item).use):
-            use.violated |= error.value is use.cluster._violated
+            use.violated |= error.value is use.cluster.last_raised
         report = yield
         if report.failed:
             if error and not has_frames:

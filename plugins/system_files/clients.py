@@ -188,14 +188,14 @@ class _HostSession(ClientSession):
         We wait for `deadline_s` seconds. The host gives up after `within_s` seconds, or when we close the session.
         `fields` are added to the request.
         """
-        self._check_usable()
+        self.check_usable()
         request = json.dumps({"do": operation, "key": key, "value": value, "within_s": within_s, **fields}).encode()
         try:
-            line = self._exchange_line(request, deadline_s, _RESPONSE_BYTES_MAX)
+            line = self.exchange_line(request, deadline_s, _RESPONSE_BYTES_MAX)
             response = msgspec.convert(json.loads(line), Response)
         except (OSError, EOFError, ValueError, RecursionError, msgspec.ValidationError) as error:
             self.has_timed_out = isinstance(error, TimeoutError)
-            raise self._fail(describe_error(error)) from None
+            raise self.fail(describe_error(error)) from None
         if response.operation_cpu_s is not None:
             self._cost.add(response.operation_cpu_s)
         return response
@@ -212,9 +212,9 @@ class DriverRegisters(_HostSession):
         `burst` and `via` select the pool of drivers. `start_s` is the known start time of a driver, or 0.
         Raises `ClientError` if the driver failed to start, and TimeoutError if it is still starting.
         """
-        deadline_s = self._deadline_s + _TRANSIT_S
+        deadline_s = self.deadline_s + _TRANSIT_S
         response = self._exchange(
-            "open", 0, deadline_s, within_s=self._deadline_s, burst=burst, via=via, start_s=start_s
+            "open", 0, deadline_s, within_s=self.deadline_s, burst=burst, via=via, start_s=start_s
         )
         if response.error:
             raise ClientNotStarted(f"[clients] command: {excerpt(response.error, 2 * QUOTED_MAX)}")
@@ -224,11 +224,11 @@ class DriverRegisters(_HostSession):
 
     def write(self, value: int) -> None:
         """Writes `value` through the driver."""
-        self._call("write", value, self._deadline_s)
+        self._call("write", value, self.deadline_s)
 
     def read(self, value: int) -> int | None:
         """Returns `value` if the server has it, or None if it does not."""
-        return value if self._call("read", value, self._deadline_s) else None
+        return value if self._call("read", value, self.deadline_s) else None
 
     def read_all(self, deadline_s: float) -> list[int]:
         """Returns all values that the server has."""
@@ -236,7 +236,7 @@ class DriverRegisters(_HostSession):
 
     def append(self, key: int, value: int) -> list[int]:
         """Appends `value` to the list `key`, and returns the list that the driver reports. A value of 0 only reads."""
-        return self._call("append", value, self._deadline_s, key)
+        return self._call("append", value, self.deadline_s, key)
 
     def await_late_answer(self, within_s: float) -> None:
         """Waits up to `within_s` seconds for the answer to the operation that has timed out, and ignores it.
@@ -244,8 +244,8 @@ class DriverRegisters(_HostSession):
         The session stays unusable. But if the answer was `ok` or `fail`, the host gives the driver to another session.
         """
         with contextlib.suppress(OSError, EOFError):
-            self._connection.settimeout(max(0.001, within_s))
-            self._connection.recv(1 << 16)  # the host responds only after it has decided what becomes of the driver
+            self.connection.settimeout(max(0.001, within_s))
+            self.connection.recv(1 << 16)  # the host responds only after it has decided what becomes of the driver
 
     def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> list[int]:
         """Sends one operation to the driver, and returns the numbers after `ok` in its answer.
@@ -254,11 +254,11 @@ class DriverRegisters(_HostSession):
         """
         response = self._exchange(operation, value, deadline_s, within_s=deadline_s + BACKOFF_S_MAX, key=key)
         if response.error:
-            raise self._fail(excerpt(response.error, 2 * QUOTED_MAX))
+            raise self.fail(excerpt(response.error, 2 * QUOTED_MAX))
         try:
             return parse_answer(operation, value, response.stdout)
         except OutcomeUnknown as error:
-            raise self._fail(str(error)) from None
+            raise self.fail(str(error)) from None
 
 
 class CommandRegisters(_HostSession):
@@ -283,16 +283,16 @@ class CommandRegisters(_HostSession):
 
     def write(self, value: int) -> None:
         """Runs the `write` command. Raises `OutcomeUnknown` if it prints an error, even with exit code 0."""
-        stdout = self._call("write", value, self._deadline_s).stdout
+        stdout = self._call("write", value, self.deadline_s).stdout
         if _ERROR.match(stdout):
-            raise self._fail(f"`write` exited with 0, but printed {excerpt(stdout)!r}")
+            raise self.fail(f"`write` exited with 0, but printed {excerpt(stdout)!r}")
 
     def read(self, value: int) -> int | None:
         """Runs the `read` command, and returns `value` if the server has it, or None if it does not."""
-        response = self._call("read", value, self._deadline_s)
+        response = self._call("read", value, self.deadline_s)
         if response.stdout.strip():
             if set(parse_values(response.stdout) or ()) != {value}:
-                raise self._fail(f"`read` printed {excerpt(response.stdout)!r}, but must print {value} or nothing")
+                raise self.fail(f"`read` printed {excerpt(response.stdout)!r}, but must print {value} or nothing")
             if (warning := _stderr_signature(response)) not in self._warnings:
                 self._warnings.clear()
                 self._warnings.add(warning)
@@ -302,12 +302,12 @@ class CommandRegisters(_HostSession):
 
     def append(self, key: int, value: int) -> list[int]:
         """Runs the `append` command for the list `key`, and returns the list. A value of 0 only reads."""
-        response = self._call("append", value, self._deadline_s, key)
+        response = self._call("append", value, self.deadline_s, key)
         values = parse_values(response.stdout)
         # A command such as `push; print` exits with 0 even if the push has failed, so look for the value.
         if values is None or (value and value not in values):
             expected = "the list, including the appended value" if value else "the list"
-            raise self._fail(f"`append` printed {excerpt(response.stdout)!r}, but must print {expected}")
+            raise self.fail(f"`append` printed {excerpt(response.stdout)!r}, but must print {expected}")
         if not values:
             self._check_stderr("append", response)
         return values
@@ -319,7 +319,7 @@ class CommandRegisters(_HostSession):
         pipeline also prints nothing and exits with 0.
         """
         if (warning := _stderr_signature(response)) and warning not in self._warnings:
-            raise self._fail(f"`{operation}` exited with 0, but wrote to stderr: {excerpt(response.stderr)}")
+            raise self.fail(f"`{operation}` exited with 0, but wrote to stderr: {excerpt(response.stderr)}")
 
     def read_all(self, deadline_s: float) -> list[int]:
         """Runs the `read_all` command, and returns the values that it printed."""
@@ -327,7 +327,7 @@ class CommandRegisters(_HostSession):
         values = parse_values(stdout)
         if values is None:
             stray = next((line for line in stdout.splitlines() if parse_values(line) is None), stdout)
-            raise self._fail(f"`read_all` printed {excerpt(stray)!r}, but must print only values")
+            raise self.fail(f"`read_all` printed {excerpt(stray)!r}, but must print only values")
         return values
 
     def _call(self, operation: str, value: int, deadline_s: float, key: int = 0) -> Response:
@@ -343,7 +343,7 @@ class CommandRegisters(_HostSession):
         has_two_steps = operation == "append" and value
         if response.code in self._not_written and not response.error and not has_two_steps:
             raise OperationFailed(reason, response.code)
-        raise self._fail(reason, response.code)
+        raise self.fail(reason, response.code)
 
 
 def parse_values(output: str) -> list[int] | None:

@@ -68,7 +68,11 @@ PARENTS_S = 0.1
 
 
 class ServerProcess:
-    """One server: how it is started, its process if there is one, and the faults that hold it."""
+    """One server: how it is started, its process if there is one, and the faults that hold it.
+
+    A subclass for an external server reports its starts and exits with `notify`, and keeps `requested_stop` up to date.
+    Faults reach the server's processes through `signal_all` and `stop_threads`.
+    """
 
     is_external = False
     """Whether somebody else runs it, so that it has to outlive the run. Plug-ins add such servers as subclasses."""
@@ -81,7 +85,8 @@ class ServerProcess:
         self.name: str = definition["name"]
         self.definition = definition
         self._run_folder = os.path.dirname(folder)
-        self._notify = notify
+        self.notify = notify
+        """Sends an event about this server, such as its exit, to the controller."""
         self.proc: linux.Identity | None = None
         self.tree = ProcessTree(None)
         """The processes of its latest start."""
@@ -101,7 +106,7 @@ class ServerProcess:
         self.own_exits = 0
         """How often the server has exited although nobody asked it to."""
         self.data_changed = False
-        self._requested_stop = ""
+        self.requested_stop = ""
         """"kill" or "stop" while we are ending the current process, and "" otherwise."""
         self._last_code: int | None = None
         self._terminal: Terminal | None = None
@@ -132,7 +137,7 @@ class ServerProcess:
         """
         self.should_run = True
         self.restart_at = None
-        if self._requested_stop and not self.down:  # a process that is on its way out does not count as up
+        if self.requested_stop and not self.down:  # a process that is on its way out does not count as up
             yield from self._await_end(self._stop_s + DEADLINES.scaled(10))
         if self.proc is not None:
             return {"pid": self.proc.pid, "already": True}
@@ -144,7 +149,7 @@ class ServerProcess:
         if self.clock is not None:
             self.clock.started()
         if self.paused:
-            yield from self._stop_threads(proc)
+            yield from self.stop_threads(proc)
         if not linux.alive(proc) and not self._restarts:
             until = time.monotonic() + DEADLINES.scaled(5)
             while self._is_alive() and self.proc == proc and time.monotonic() < until:
@@ -160,7 +165,7 @@ class ServerProcess:
         proc, self.restart_at = self.proc, None
         if proc is None:
             return {"pid": None, "already": True}
-        self._requested_stop = how
+        self.requested_stop = how
         escalated = False
         if how == "stop":
             if not self._sandbox.stop():
@@ -170,7 +175,7 @@ class ServerProcess:
                 yield 0.005
             escalated = self.proc == proc
         if how == "kill" or escalated:
-            self._halt(signal.SIGKILL)
+            self.signal_all(signal.SIGKILL)
             yield from self._await_end(DEADLINES.scaled(10))
         return {
             "pid": proc.pid,
@@ -198,7 +203,7 @@ class ServerProcess:
         proc = self.proc
         if proc is None:
             return {"pid": None, "down": True}
-        yield from self._stop_threads(proc)
+        yield from self.stop_threads(proc)
         return {"pid": proc.pid, "states": self._states(), **self._spared()}
 
     def resume(self) -> Operation:
@@ -221,12 +226,12 @@ class ServerProcess:
 
         If the server exits, now or later, that counts as our kill. The evidence says whether the server is `gone`.
         """
-        before = self._requested_stop
-        self._requested_stop = "kill" if self.proc else ""
+        before = self.requested_stop
+        self.requested_stop = "kill" if self.proc else ""
         try:
             verified = yield from signaling
         except Refused:
-            self._requested_stop = before
+            self.requested_stop = before
             raise
         until = time.monotonic() + FOLLOWING_END_S
         while self._is_alive() and time.monotonic() < until:
@@ -264,7 +269,7 @@ class ServerProcess:
     def release(self) -> bool:
         """Kills the server and its helpers at once, because the injector exits. Returns False on failure."""
         if self.proc is not None:
-            self._halt(signal.SIGKILL)
+            self.signal_all(signal.SIGKILL)
         for wait_s in self._close_terminal():
             time.sleep(wait_s)
         return not self._destroy()
@@ -297,13 +302,13 @@ class ServerProcess:
         restart if one is needed. Call this whenever a child may have exited.
         """
         if self._terminal is not None and self._terminal.exit_code() is not None:
-            self._notify("reader-failed", server=self.name, code=self._terminal.exit_code())
+            self.notify("reader-failed", server=self.name, code=self._terminal.exit_code())
             self.should_run = False
             for _ in self._close_terminal():
                 pass
         if self.syncs is not None and self.syncs.exit_code() is not None:
             self._on_supervisor_exit(self.syncs.exit_code())
-        proc, requested = self.proc, self._requested_stop
+        proc, requested = self.proc, self.requested_stop
         code = None if proc is None else self.trees[-1].exit_code()
         self.trees = [tree for tree in self.trees if tree.first == proc or not tree.is_over()]
         if proc is None or code is None:
@@ -319,12 +324,12 @@ class ServerProcess:
         `code` is negative for a signal. `requested` is "kill" or "stop" if we ended the server, and "" otherwise.
         """
         if failure := self._sandbox.pop_failure():
-            self._notify("container-failed", server=self.name, error=failure)
+            self.notify("container-failed", server=self.name, error=failure)
             requested = requested or "kill"
         if not requested and self._filter_is_to_blame():
             requested = "kill"
-        self._close_children(was_asked=bool(self._requested_stop))
-        self.proc, self._requested_stop = None, ""
+        self._close_children(was_asked=bool(self.requested_stop))
+        self.proc, self.requested_stop = None, ""
         self._last_code = code
         if not requested:
             self.own_exits += 1
@@ -332,7 +337,7 @@ class ServerProcess:
         details = {} if requested or always_restarts else exits.inspect(self.definition, code, self._output_offset)
         if not requested and self.should_run and self._policy_restarts(code):
             details["restarts"] = True
-        self._notify(
+        self.notify(
             "stopped",
             server=self.name,
             pid=proc.pid,
@@ -355,7 +360,7 @@ class ServerProcess:
 
         Call this several times a second.
         """
-        if self._children is not None and not self._requested_stop:
+        if self._children is not None and not self.requested_stop:
             self._report_children(self._children.poll())
 
     def _close_children(self, was_asked: bool) -> None:
@@ -372,7 +377,7 @@ class ServerProcess:
         """Sends a `child-exited` event for each death, unless our seccomp filter may be to blame."""
         for fields in deaths:
             if not self._filter_is_to_blame():
-                self._notify("child-exited", server=self.name, **fields)
+                self.notify("child-exited", server=self.name, **fields)
 
     def _filter_is_to_blame(self) -> bool:
         """Returns True, and sends `filter-failed`, if our seccomp filter may have caused an exit.
@@ -382,7 +387,7 @@ class ServerProcess:
         if self.syncs is None or self.definition.get("restart_s") is not None:
             return False
         if why := self.syncs.blame(exits.last_lines(self.definition, self._output_offset)):
-            self._notify("filter-failed", server=self.name, error=why)
+            self.notify("filter-failed", server=self.name, error=why)
         return bool(why)
 
     def _policy_restarts(self, code: int) -> bool:
@@ -414,11 +419,11 @@ class ServerProcess:
         Only a server with `restart_s` is restarted. Otherwise it would be blamed for not taking
         over.
         """
-        self._notify("syncs-failed", server=self.name, code=code)
+        self.notify("syncs-failed", server=self.name, code=code)
         if self.definition.get("restart_s") is None:
             self.should_run = False
-            self._requested_stop = "kill" if self.proc else ""
-        self._halt(signal.SIGKILL)
+            self.requested_stop = "kill" if self.proc else ""
+        self.signal_all(signal.SIGKILL)
         self._destroy()
 
     @property
@@ -444,9 +449,9 @@ class ServerProcess:
             at = time.monotonic_ns()
             try:
                 files = state_files.read(state_files.files_of(self.definition["disk"]))
-                self._notify("stored", server=self.name, files=files, host_time=at)
+                self.notify("stored", server=self.name, files=files, host_time=at)
             except (OSError, Refused) as error:
-                self._notify("disk-failed", server=self.name, error=str(error))
+                self.notify("disk-failed", server=self.name, error=str(error))
 
     def report_changes(self, paths: list[str]) -> None:
         """Sends these changed state files as a `stored` event, if the server is running."""
@@ -454,7 +459,7 @@ class ServerProcess:
             return
         at = time.monotonic_ns()
         with contextlib.suppress(OSError, Refused):  # a lasting error is reported when the server stops
-            self._notify("stored", server=self.name, files=state_files.read(paths), running=True, host_time=at)
+            self.notify("stored", server=self.name, files=state_files.read(paths), running=True, host_time=at)
 
     def status(self) -> dict[str, Any]:
         """Returns the server's pid, whether it should run, its active faults and its number of starts."""
@@ -513,7 +518,7 @@ class ServerProcess:
         """Returns the distinct /proc state letters of all the server's threads."""
         return linux.states_of(self.pids())
 
-    def _halt(self, number: int) -> bool:
+    def signal_all(self, number: int) -> bool:
         """Sends SIGSTOP or SIGKILL (`number`) to every process of the server. Returns True if there was any."""
         if self.proc is not None:  # signal the group first: a triggered fault has no time to search the tree
             for leader in filter(None, (self._sandbox.init, self.proc)):
@@ -525,14 +530,14 @@ class ServerProcess:
         self.reap()
         return self.proc is not None
 
-    def _stop_threads(self, proc: linux.Identity) -> Generator[float, None, None]:
+    def stop_threads(self, proc: linux.Identity) -> Generator[float, None, None]:
         """Sends SIGSTOP until all threads are stopped, or until no fault pauses the server any more.
 
         Raises Refused on a timeout, or if the process exits and will not be restarted.
         """
         until = time.monotonic() + DEADLINES.scaled(5)
         while linux.alive(proc) and self.paused:
-            self._halt(signal.SIGSTOP)
+            self.signal_all(signal.SIGSTOP)
             running = self.tree.running()
             if running and self.syncs is not None:  # a thread whose sync is held stops as soon as that returns
                 held = (yield from self.syncs.ask("held"))["threads"]
@@ -583,7 +588,7 @@ class ServerProcess:
         self.tree, self.proc = tree, tree.first
         self.starts += 1
         if definition.get("service"):  # nobody parses its log
-            self._notify("service-started", server=self.name)
+            self.notify("service-started", server=self.name)
         elif definition.get("restart_s") is None:  # a lease candidate's exits are not checked
             self._children = Children(tree, definition)
         if self.health is not None:

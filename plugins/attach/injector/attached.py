@@ -118,7 +118,7 @@ class AttachedServer(ServerProcess):
             yield POLL_S
         assert self.proc is not None
         if self.paused:
-            yield from self._stop_threads(self.proc)
+            yield from self.stop_threads(self.proc)
         return {"pid": self.proc.pid, "paused": bool(self.paused)}
 
     def kill(self, how: str) -> Operation:
@@ -130,7 +130,7 @@ class AttachedServer(ServerProcess):
         proc, hold = self.proc, self.definition["hold"]
         if self.needs_start_command and not self.definition["start"]:
             raise Refused("%s was not killed, because there is no command to restart it" % self.definition["what"])
-        self._requested_stop, self._starting = how, False
+        self.requested_stop, self._starting = how, False
         if proc is not None:
             tree = self.tree
             if how == "stop":
@@ -200,12 +200,12 @@ class AttachedServer(ServerProcess):
         proc = self.proc
         if proc is None or linux.alive(proc):
             return
-        requested, self._requested_stop, self.proc = self._requested_stop, "", None
+        requested, self.requested_stop, self.proc = self.requested_stop, "", None
         self._release_orphans()
         self._last_lines_until = time.monotonic() + LAST_LINES_S
         self._later(0.8 * LAST_LINES_S, lambda: self._log_exit(proc))
         killed = {"how": "signal", "code": int(signal.SIGKILL)} if requested == "kill" else {"how": None, "code": None}
-        self._notify("stopped", server=self.name, pid=proc.pid, asked=requested or None, **killed)
+        self.notify("stopped", server=self.name, pid=proc.pid, asked=requested or None, **killed)
 
     def _release_orphans(self) -> None:
         """Resumes the processes that the exited server left behind, and exempts them from faults."""
@@ -223,7 +223,7 @@ class AttachedServer(ServerProcess):
 
     # ---- its process -----------------------------------------------------------------------------------------------
 
-    def _halt(self, number: int) -> bool:
+    def signal_all(self, number: int) -> bool:
         """Sends signal `number` to the server's process tree. Returns True if there was any process."""
         return bool(self.tree.signal(number))
 
@@ -243,12 +243,12 @@ class AttachedServer(ServerProcess):
                 yield from self._find()
             searched_at = time.monotonic()
             if self.proc is not None and self.down and not starting:  # its owner restarted it during a kill fault
-                self._requested_stop = "kill"
+                self.requested_stop = "kill"
                 _kill(self.tree)
             elif self.proc is not None and self.paused:  # its owner restarted it during a pause
                 with contextlib.suppress(Refused):  # without a watchdog, nobody would resume it if we died
                     self._update_watchdog()
-                    self._halt(signal.SIGSTOP)
+                    self.signal_all(signal.SIGSTOP)
 
     def _find(self) -> Generator[float, None, bool]:
         """Returns True if the server is running. Runs the `find` command if no process is known."""

@@ -86,7 +86,7 @@ class PodServer(AttachedServer):
 
     def expect_deletion(self, is_expected: bool) -> None:
         """Says whether a fault is about to delete the pod, so that the server's exit counts as requested."""
-        self._requested_stop = "stop" if is_expected else ""
+        self.requested_stop = "stop" if is_expected else ""
 
     def retire(self) -> Operation:
         """Lets the kubelet tear the pod down. Waits briefly, and returns whether the server is `gone`."""
@@ -127,10 +127,10 @@ class PodServer(AttachedServer):
         self.reap()
         if self.proc is None and (proc := containers.first_process(self._pod.pod_id, self._pod.container)):
             if not os.path.samefile("/proc/%d/ns/net" % proc.pid, "/proc/self/ns/net"):
-                self._notify("sandbox-changed")
+                self.notify("sandbox-changed")
             if (self.starts or self._pod.is_replacement) and not self.down:
-                self._notify("container-started", pid=proc.pid)
-            self.proc, self.tree, self._requested_stop = proc, ProcessTree(proc), ""
+                self.notify("container-started", pid=proc.pid)
+            self.proc, self.tree, self.requested_stop = proc, ProcessTree(proc), ""
             self.starts += 1
         return self.proc is not None
 

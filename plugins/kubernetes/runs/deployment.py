@@ -46,11 +46,11 @@ class PodDeployment(AttachedDeployment):
         self._plan = plan
         self._has_one_quorum = run.replication is None and run.groups is None
         self._pods = cluster.pods
-        self._active_faults = ActiveFaults(cluster.pods, self._injectors)
+        self._active_faults = ActiveFaults(cluster.pods, self.injectors)
         self.faults.send_to_injectors = self._active_faults.send_all
         self._replacements = Replacements(
             cluster,
-            self._injectors,
+            self.injectors,
             self._active_faults,
             lambda host: self._attach_to([host], plan.time.request_s),
             self.intake.fail,
@@ -62,7 +62,7 @@ class PodDeployment(AttachedDeployment):
 
     def start_servers(self, deadline_s: float) -> None:
         """Attaches to the pods, starts our own services except for applications, and starts to watch Kubernetes."""
-        self.installation.unstarted.update(set(self._cluster.services).difference(self._attached_hosts))
+        self.installation.unstarted.update(set(self.cluster.services).difference(self._attached_hosts))
         self._open_kubelet_logs()
         super().start_servers(deadline_s)
         self.start(sorted(self.installation.unstarted.difference(self.late_services)), deadline_s)
@@ -77,7 +77,7 @@ class PodDeployment(AttachedDeployment):
             if host in self._attached_hosts:
                 container, fail = self._pods.current[host].container, partial(self.intake.fail, host)
                 rules = start_rules.rules_of(pod, objects)
-                self._kubelet_logs[host] = KubeletLog(host, pod, container, rules, kubectl, self._monitor, fail)
+                self._kubelet_logs[host] = KubeletLog(host, pod, container, rules, kubectl, self.monitor, fail)
         self._pod_listeners.append(lambda host, pod: self._kubelet_logs[host].on_pod(pod))
 
     def _observe(self, stack: contextlib.ExitStack) -> None:
@@ -85,13 +85,13 @@ class PodDeployment(AttachedDeployment):
         stack.enter_context(self._pods.kubectl.watching("pods", self._on_pod_change, self._fail))
         stack.enter_context(self._replacements)
         for host in self._kubelet_logs:
-            self._read_node_clock(host, self._injectors[host].clock.first or 0)
+            self._read_node_clock(host, self.injectors[host].clock.first or 0)
         stack.enter_context(self._pods.kubectl.watching("events", self._on_kubernetes_event, self._fail))
         for log in self._kubelet_logs.values():
             stack.callback(log.close)  # before the watches end, because it waits for them
         if kubernetes_of(self._plan).marks_leader:
             detect_s = self._attached.profile().timing.detect_s
-            watch = LeaderWatch(self._plan, self._pods, detect_s, self._monitor, self.intake)
+            watch = LeaderWatch(self._plan, self._pods, detect_s, self.monitor, self.intake)
             stack.enter_context(watch.running(self._fail))
 
     def _on_pod_change(self, change: str, pod: Object) -> None:
@@ -112,7 +112,7 @@ class PodDeployment(AttachedDeployment):
 
     def _read_node_clock(self, host: str, host_ns: int) -> ObservedTime:
         """Converts a time on a host's monotonic clock, and tells the host's `KubeletLog` how to read its wall clock."""
-        injector = self._injectors[host]
+        injector = self.injectors[host]
         try:
             moment = ObservedTime(*injector.clock.to_controller_time(host_ns))
         except TimeUnknown:
@@ -142,37 +142,37 @@ class PodDeployment(AttachedDeployment):
             if pod.addresses and self._pods.host_of(pod.uid) is None:
                 self._fail(f"the member {pod.name} was added during the run, so Onethrone could not observe it")
 
-    def _remove(self) -> None:
+    def clean_up(self) -> None:
         """Stops watching Kubernetes, and then cleans up as usual."""
         self._watchers.close()
-        super()._remove()
+        super().clean_up()
 
-    def _report_leftovers(self, failed: Mapping[str, str]) -> None:
+    def report_leftovers(self, failed: Mapping[str, str]) -> None:
         """Says nothing, because the folders are in our own pods, which are about to be deleted."""
 
-    def _run_heal_command(self, host: str) -> dict[str, Any]:
+    def run_heal_command(self, host: str) -> dict[str, Any]:
         """Heals from our privileged pod, because no login works once that pod has been killed. Raises HostError."""
         if problem := self._pods.heal(host):
             raise HostError(host, problem)
-        self._monitor.announce(f"{host}: lost contact with the fault injector, but all of its faults were undone")
+        self.monitor.announce(f"{host}: lost contact with the fault injector, but all of its faults were undone")
         return {}
 
-    def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
+    def on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
         """Handles log lines as usual, and records each change that the cluster makes to its own voters."""
-        led_before = self._monitor.leader() == host
-        super()._on_lines(host, stream, lines)
+        led_before = self.monitor.leader() == host
+        super().on_lines(host, stream, lines)
         if not (self._has_one_quorum and host in self.intake.sids):
             return
-        is_leader = led_before or self._monitor.leader() == host
+        is_leader = led_before or self.monitor.leader() == host
         for line in lines:
             if isinstance(line, str) and (count := voter_count(line, is_leader=is_leader)) is not None:
-                self._monitor.report("controller", "voters", {"count": count}, controller_ns=time.monotonic_ns())
-                self._monitor.log(f"{host} reports that the number of voters is now {count}")
+                self.monitor.report("controller", "voters", {"count": count}, controller_ns=time.monotonic_ns())
+                self.monitor.log(f"{host} reports that the number of voters is now {count}")
 
-    def _on_event(self, host: str, event: dict[str, Any]) -> None:
+    def on_event(self, host: str, event: dict[str, Any]) -> None:
         """Handles the injector events that are specific to pods, and passes the others on."""
         if event["event"] == "lost":  # otherwise each step of the cleanup would retry `kubectl exec` for a minute
-            self._cluster.remotes[host].why_gone = "Onethrone can no longer enter this pod from its privileged pod"
+            self.cluster.remotes[host].why_gone = "Onethrone can no longer enter this pod from its privileged pod"
         log = self._kubelet_logs.get(host)
         if log and event["event"] == "container-started":
             log.on_start(self._read_node_clock(host, event["host_time"]))
@@ -185,6 +185,6 @@ class PodDeployment(AttachedDeployment):
         elif event["event"] == "line-failed" and host in self._active_faults.vacant:
             return  # the network device has vanished with the pod
         elif event["event"] != "container-started":
-            super()._on_event(host, event)
+            super().on_event(host, event)
         elif kubernetes_of(self._plan).marks_leader and host in self.intake.sids:  # no log parser reports the start
-            self._monitor.report(host, "started", {"sid": self.intake.sids[host]}, controller_ns=time.monotonic_ns())
+            self.monitor.report(host, "started", {"sid": self.intake.sids[host]}, controller_ns=time.monotonic_ns())

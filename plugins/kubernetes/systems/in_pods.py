@@ -60,7 +60,7 @@ class InPods(WithMoreServices):
             replication = msgspec.structs.replace(replication, coordinators=self._coordinators)
         lookups = msgspec.structs.replace(lookups, cache_s=lookups.cache_s + CLUSTER_DNS_TTL_S)
         timing = replace(profile.timing, lookups=lookups)
-        return replace(profile, services=self._services, replication=replication, timing=timing)
+        return replace(profile, services=self.added_services, replication=replication, timing=timing)
 
     def server(self, host: str) -> ServerSpec:
         """Returns the wrapped system's spec, which waits for no service, and whose poller knows that it is in a pod."""

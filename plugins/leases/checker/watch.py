@@ -152,7 +152,7 @@ class LeaseFailoverWatch(Watch):
                 self._leads.append(op.time)
                 self._zombies = {zombie for zombie in self._zombies if zombie[0] != op.process}
             elif op.f == "act" and self._boot_ns is None:
-                lease, started = lease_of(self._live.table), self._live.table.report_at(str(op.process), op.time)
+                lease, started = lease_of(self.live.table), self.live.table.report_at(str(op.process), op.time)
                 self._boot_ns = 0 if lease.probed else min(op.time - (started or op).time, BOOT_MAX * lease.duration_ns)
 
     def describe_deadline(self) -> str:
@@ -166,25 +166,25 @@ class LeaseFailoverWatch(Watch):
             return "no candidate has taken over; not waiting for the failover deadline, which was already missed once"
         return "no candidate took over within the failover deadline"
 
-    def _longest_wait_ns(self, run: RunOp) -> float:
+    def longest_wait_ns(self, run: RunOp) -> float:
         """Returns how long to wait for a failover before giving up.
 
         This allows time for the retry backoff to end, for the lock service to recover, and for a candidate to take
         over.
         """
-        lease, store_ns = lease_of(self._live.table), PAST_DEADLINE * (run.boot_deadline_ns + run.convergence_ns)
+        lease, store_ns = lease_of(self.live.table), PAST_DEADLINE * (run.boot_deadline_ns + run.convergence_ns)
         longest_ns = max(lease.failover_deadline_ns, lease.tail_ns + lease.tolerance_ns) + MARGIN_NS
         return self._backoff_ns() + 2 * store_ns + 4 * longest_ns
 
     def _backoff_ns(self) -> int:
         """Returns how long after the last nemesis step a candidate may still be backing off."""
-        table = self._live.table
+        table = self.live.table
         spans = (span for host in candidates_of(table.run) for span in backoffs(table, "may", host).within(0, FOREVER))
-        return min(max([0, *(until - self._live.step_at for _, until in spans)]), BACKOFF_MAX_NS)
+        return min(max([0, *(until - self.live.step_at for _, until in spans)]), BACKOFF_MAX_NS)
 
-    def _open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
+    def open_gaps(self, run: RunOp, now_ns: int) -> list[tuple[Table, Gap, int]]:
         """Returns the open failover gap, with its table and shortened deadline, if it is enforced and pending now."""
-        table = self._live.table
+        table = self.live.table
         if (
             "failover" in run.unchecked
             or self._monitor.leaderships()
@@ -197,17 +197,17 @@ class LeaseFailoverWatch(Watch):
     @property
     def _since(self) -> int:
         """The time of the last nemesis step, or of the last role change in the lock service if that is later, in ns."""
-        return max(self._live.step_at, self._live.joined_at)
+        return max(self.live.step_at, self.live.joined_at)
 
     def _failover_gap(self) -> Gap:
         """Returns the open gap without a working leader, from when an able candidate is ready."""
-        table, since = self._live.table, max(self._since, self._monitor.last_work_ns)
+        table, since = self.live.table, max(self._since, self._monitor.last_work_ns)
         ready = min(ready_at(table, "may", host, since) for host in _current_access(table).able)
         return Gap(frozenset(table.run.ensemble), ready, FOREVER, lease_of(table).failover_deadline_ns)
 
-    def _answer(self, run: RunOp, now_ns: int) -> str:
+    def answer(self, run: RunOp, now_ns: int) -> str:
         """Returns `CONVERGED` if the candidates have settled, `DEADLINE_PASSED` if time is up, or "" to wait."""
-        table, step_at = self._live.table, self._live.step_at
+        table, step_at = self.live.table, self.live.step_at
         if any(fault.steps[-1].answer is None for fault in table.faults):
             return ""
         if _awaits_store(table):
@@ -230,12 +230,12 @@ class LeaseFailoverWatch(Watch):
         It waits for a boot plus a failover deadline after the last fault step, and then remembers the missing members
         as stuck. Before full recovery, it only waits briefly if the lock service is already known to be stuck.
         """
-        live, run = self._live, table.run
-        if live.phase != "everyone" and self._stuck.is_wait_in_vain(table):
+        live, run = self.live, table.run
+        if live.phase != "everyone" and self.stuck.is_wait_in_vain(table):
             return "" if now_ns - live.step_at < UNENFORCED_WAIT * lease_of(table).duration_ns else DEADLINE_PASSED
         if _store_has_time_left(table, live.step_at, run.convergence_ns, now_ns):
             return ""
-        self._stuck.give_up(table)
+        self.stuck.give_up(table)
         return DEADLINE_PASSED
 
     def _awaits_replicas(self, table: Table, now_ns: int) -> bool:
@@ -248,17 +248,17 @@ class LeaseFailoverWatch(Watch):
             return False
         now = conditions(table, "may").at(LAST)
         expected = now.voters - now.stopped - now.hosts("diverged") - late_followers(run) - {*run.without_data}
-        expected -= self._stuck.of(table)
+        expected -= self.stuck.of(table)
         has_rejoined = any(expected <= party.hosts for party in parties(table, "may").at(LAST))
-        if has_rejoined and now_ns >= self._replicas_settle_at():
+        if has_rejoined and now_ns >= self.replicas_settle_at():
             return False
         # No verdict depends on this wait, so it need not allow for the retries that the failover deadline does.
         rejoin_ns = min(run.convergence_ns, run.stepping_down_ns + round(2 * run.replication.settle_s * 1e9))
-        if _store_has_time_left(table, max(self._live.step_at, self._live.elected_at), rejoin_ns, now_ns):
+        if _store_has_time_left(table, max(self.live.step_at, self.live.elected_at), rejoin_ns, now_ns):
             return True
-        if missing := missing_members(table) - self._stuck.of(table):
+        if missing := missing_members(table) - self.stuck.of(table):
             self._monitor.log(f"{join_with_and(sorted(missing))} did not rejoin the lock service; continuing")
-        self._stuck.give_up(table)
+        self.stuck.give_up(table)
         return False
 
     def _has_taken_turns(self, table: Table) -> bool:
@@ -278,7 +278,7 @@ class LeaseFailoverWatch(Watch):
         if len(holders) > 1:
             return self._await_overlap(table, holders, now_ns)
         if not able:
-            return "" if holders and now_ns - self._live.step_at < expiry_ns else CONVERGED
+            return "" if holders and now_ns - self.live.step_at < expiry_ns else CONVERGED
         if holders and holders[0].host in able:
             return CONVERGED if self._is_steady(table, holders[0]) else ""
         if working:
@@ -300,7 +300,7 @@ class LeaseFailoverWatch(Watch):
             self._missed_under |= fault_types
             self._is_cut_short = False
             return True
-        is_repeated = bool(fault_types & self._missed_under) and self._live.phase not in RECOVERY_PHASES
+        is_repeated = bool(fault_types & self._missed_under) and self.live.phase not in RECOVERY_PHASES
         self._is_cut_short = is_repeated and "failover" in table.run.unchecked
         return self._is_cut_short and now_ns - self._since >= UNENFORCED_WAIT * lease_of(table).duration_ns
 
@@ -317,7 +317,7 @@ class LeaseFailoverWatch(Watch):
         needed_ns = lease.duration_ns if table.faults_at(LAST) else PAST_DEADLINE * allowance_ns + MARGIN_NS
         needed_ns += 2 * max(holder.pace_ns for holder in holders) + PAST_DEADLINE * lease.tolerance_ns
         # An old primary may serve its holder until it rejoins as a replica.
-        since = self._since if table.run.replication else self._live.step_at
+        since = self._since if table.run.replication else self.live.step_at
         if now_ns - max(since, newest.since_ns) < needed_ns:
             return ""
         if not table.faults_at(LAST):

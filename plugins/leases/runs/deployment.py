@@ -24,27 +24,27 @@ class LeaseDeployment(Deployment):
         """The shortest period, because even a short overlap of two lease holders is a violation."""
         return READ_PERIOD_S
 
-    def _stream_logs(self) -> None:
-        super()._stream_logs()
+    def stream_logs(self) -> None:
+        super().stream_logs()
         for host, server in self.installation.servers.items():
             if heartbeat := heartbeat_of(server):
-                self._injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{heartbeat.path}")
+                self.injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{heartbeat.path}")
 
-    def _drain(self, host: str, deadline_s: float) -> None:
+    def drain_host(self, host: str, deadline_s: float) -> None:
         """Makes a candidate flush the work reports that it has buffered, and then fetches the host's lines."""
         if heartbeat := heartbeat_of(self.installation.specs[host]):
             self.installation.folders[host].run(_FLUSH.format(path=shlex.quote(heartbeat.flush_path)))
-        super()._drain(host, deadline_s)
+        super().drain_host(host, deadline_s)
 
-    def _await_boot(self, host: str, log_tails: str) -> dict[str, tuple[int, int]]:
-        offsets = super()._await_boot(host, log_tails)
+    def await_boot(self, host: str, log_tails: str) -> dict[str, tuple[int, int]]:
+        offsets = super().await_boot(host, log_tails)
         if heartbeat := heartbeat_of(self.installation.servers[host]):
             self.installation.folders[host].run(f'rm -f "$1"/{shlex.quote(heartbeat.path)}')
             offsets[HEARTBEATS] = (0, 0)
         return offsets
 
-    def _on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
+    def on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
         if stream == HEARTBEATS:
-            LeaseMonitor.of(self._monitor).saw_work(host)
+            LeaseMonitor.of(self.monitor).saw_work(host)
         else:
-            super()._on_lines(host, stream, lines)
+            super().on_lines(host, stream, lines)

@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.results.state_text import describe_end, describe_start
 from onethrone.harness.results.timeline.leaders import Leaders, Leadership
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.harness.util.terminal.progress import Progress
@@ -34,6 +33,7 @@ class LeaseMonitor(ClusterMonitor):
         spares: Iterable[str] = (),
     ) -> None:
         super().__init__(recorder, servers, observers, progress, epoch_word, candidates, spares)
+        self._now = recorder.now
         self._probed = lease.probed
         self._working = WorkingCandidates(lease.duration_s)
 
@@ -48,15 +48,14 @@ class LeaseMonitor(ClusterMonitor):
         with self.lock:
             if self.processes.has_exited(host) and not self._probed:  # its last lines arrived after its exit
                 return
-            for line in self._working.saw_work(host, self._recorder.now()):
-                self._progress.log(line)
-            if self._waiting:
-                self._changed.notify_all()
+            for line in self._working.saw_work(host, self._now()):
+                self.log(line)
+            self.wake()
 
     def leaderships(self) -> list[OngoingLeadership]:
         """Returns the leaderships of the candidates that are working as leader now, newest first."""
         with self.lock:
-            return self._working.leaderships(self._recorder.now())
+            return self._working.leaderships(self._now())
 
     def working(self) -> tuple[str, ...]:
         """Returns the candidates that are working as leader now, newest leadership first."""
@@ -93,57 +92,61 @@ class LeaseMonitor(ClusterMonitor):
             candidates=self.contenders,
             working=self.working(),
             worked=tuple(sorted(worked, key=worked.__getitem__, reverse=True)),
-            waiting=tuple(self._working.waiting(running, self._recorder.now())),
+            waiting=tuple(self._working.waiting(running, self._now())),
         )
 
-    def _on_contender_report(self, host: str, f: str) -> None:
+    def on_contender_report(self, host: str, f: str) -> None:
         """Updates a candidate's leadership after its report `f`, and logs an unexpected exit."""
         if f in ("started", "stopped", "want") and not self._probed:  # probed state outlives the process
-            self._working.saw_wait(host, self._recorder.now())
+            self._working.saw_wait(host, self._now())
         elif f == "lead":
-            self._working.saw_turn(host, self._recorder.now())
+            self._working.saw_turn(host, self._now())
         end = self.processes.last_stop(host)
         if f == "stopped" and end.get("how") == "exit" and not end.get("asked"):
-            self._progress.log(f"{host} exited with code {end.get('code')}")
+            self.log(f"{host} exited with code {end.get('code')}")
 
-    def _is_led(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
+    def is_led(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
         """Also requires that one of the candidates among `servers` is working, if there are any."""
         hosts = set(servers)
         with self.lock:
             is_working = hosts.isdisjoint(self.contenders) or not hosts.isdisjoint(self.working())
-            return is_working and super()._is_led(hosts, condition)
+            return is_working and super().is_led(hosts, condition)
 
-    def _describe_start(self, leadership: Leadership) -> str:
+    def describe_start(self, leadership: Leadership, role: str = "leader") -> str:
+        """Names the lock service, so that its leader is not mistaken for a candidate."""
         if len(self.members.electors) == 1:
             return "is serving as the lock service"
-        return describe_start(leadership, self.epoch_word, "leader of the lock service")
+        return super().describe_start(leadership, f"{role} of the lock service")
 
-    def _describe_end(self, state: ServerTransition) -> str:
+    def describe_end(self, state: ServerTransition, activity: str = "leading") -> str:
+        """Names the lock service, like `describe_start`."""
         is_alone = len(self.members.electors) == 1
-        return describe_end(state, "serving as the lock service" if is_alone else "leading the lock service")
+        return super().describe_end(
+            state, "serving as the lock service" if is_alone else f"{activity} the lock service"
+        )
 
-    def _describe_server(self, server: str) -> str:
+    def describe_server(self, server: str) -> str:
         is_running = server in self.processes.running and not self.processes.has_exited(server)
         if server in self.contenders and is_running:
             return "is working as leader" if server in self.working() else "is running but not working as leader"
-        return super()._describe_server(server)
+        return super().describe_server(server)
 
 
 class LeaseStatus(ClusterStatus):
     """A live cluster's status, in which the leader is the candidate that most recently began to work as leader."""
 
-    _monitor: LeaseMonitor
+    monitor: LeaseMonitor
 
     def followers(self, leader: str, group: str | None = None) -> list[str]:
         """Returns the waiting candidates."""
-        waiting = self._monitor.view().waiting
-        return [host for host in self._hosts if host in waiting and host != leader]
+        waiting = self.monitor.view().waiting
+        return [host for host in self.hosts if host in waiting and host != leader]
 
-    def _leaders(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
-        holder = self._monitor.view().holder
+    def leaders_of(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
+        holder = self.monitor.view().holder
         return holder, [holder]
 
-    def _as_reported(self, host: str, group: str | None) -> tuple[str, int | None]:
-        if host in self._monitor.contenders:
-            return ("working" if host in self._monitor.working() else "waiting"), None
-        return super()._as_reported(host, group)
+    def reported_role(self, host: str, group: str | None) -> tuple[str, int | None]:
+        if host in self.monitor.contenders:
+            return ("working" if host in self.monitor.working() else "waiting"), None
+        return super().reported_role(host, group)

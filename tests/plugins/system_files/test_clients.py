@@ -209,7 +209,7 @@ def test_a_driver_whose_late_answer_was_awaited_is_not_killed() -> None:
     with sessions(command=DRIVER, address=address) as (server, session):
         client = clients.connect(lambda port: socket.create_connection((address, port), 60), 60)
         assert isinstance(client, DriverSession)
-        client._deadline_s = 0.05
+        client.deadline_s = 0.05
         with pytest.raises(OutcomeUnknown, match="no answer in time"):
             client.write(6)
         assert (client.has_timed_out, client.usable) == (True, False)

@@ -70,7 +70,7 @@ class LocalHosts:
             injector.wall_clock.add_reading(time.monotonic_ns(), *timestamps()["wall"])
 
     def injector(self, host: str) -> Injector:
-        return self.deployment._injectors[host]
+        return self.deployment.injectors[host]
 
     def write(self, host: str, *lines: bytes) -> None:
         with open(self.folder / host, "ab") as file:
@@ -230,7 +230,7 @@ def test_a_last_line_is_no_loss_if_it_began_during_the_shutdown(hosts: LocalHost
     torn = follows(2, 1, 1)[:50]
     hosts.write("n2", follows(2, 1, 1), torn[:9] if begun_before else b"")
     hosts.listen()
-    hosts.deployment._injectors.send_all = lambda *_: {}  # type: ignore[method-assign]
+    hosts.deployment.injectors.send_all = lambda *_: {}  # type: ignore[method-assign]
     hosts.deployment.stop_servers(5.0)
     time.sleep(0.01)  # more than the error of its clock
     hosts.listen()
@@ -419,7 +419,7 @@ def test_a_servers_wait_for_a_cpu_is_recorded_with_the_time_of_its_sample(hosts:
 def test_what_makes_a_run_incomplete_is_said_at_once(
     event: dict[str, Any], expected: str, hosts: LocalHosts, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    hosts.deployment._monitor._progress = Progress()
+    hosts.deployment.monitor._progress = Progress()
     now = NOW()
     hosts.injector("n2").clock.add_message(now, now)
     hosts.intake.on_event("n2", {"host_time": now, "seq": 0, **event})
@@ -437,7 +437,7 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
     began = NOW()
     hosts = LocalHosts(tmp_path, "zookeeper")
     hosts.intake.parsers["n2"] = _WallReader()
-    monkeypatch.setattr(hosts.deployment._injectors, "send_all", lambda *_: {})
+    monkeypatch.setattr(hosts.deployment.injectors, "send_all", lambda *_: {})
     hosts.deployment.faults.send_all({"n2": {"do": whose}}, 1.0)
     hosts.write("n2", b"")
     hosts.listen()
@@ -504,7 +504,7 @@ def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_tim
 def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = LocalHosts(tmp_path, n1="zookeeper")
     sent: dict[str, Any] = {}
-    monkeypatch.setattr(hosts.deployment._injectors, "send_armed", lambda requests, *_: sent.update(requests))
+    monkeypatch.setattr(hosts.deployment.injectors, "send_armed", lambda requests, *_: sent.update(requests))
     hosts.deployment.faults.arm({"n1": {"do": "kill"}, "n2": {"do": "kill"}}, When("looking"), threading.Event())
     hosts.record.close()
     assert {host: (order["when"]["path"], order["when"]["lines"]) for host, order in sent.items()} == {
