@@ -1,4 +1,16 @@
-"""The controller's package. This module defines its errors, for bad input and for failures of Onethrone itself.
+"""The controller: it plans a run, executes it on hosts, and reports on it. Start at `runs.run.run_on_hosts`.
+
+    cli                   the command line
+    campaign, reproduce   many runs; shrinking and packing a failure
+    runs                  one run on hosts
+    simulator, replay     the built-in server without hosts
+    plan                  what a run is going to do
+    systems, workloads    the system under test, and its clients
+    hosts                 creates hosts, and talks to them
+    results, report       a run's folder, and its HTML page
+    util                  files, processes and the terminal
+
+This module defines the errors, for bad input and for failures of Onethrone itself.
 
 An error says what is wrong, where, and what to do about it, so that nobody needs a traceback. A violated guarantee is
 never an error: it is a verdict, with exit code 1. Plug-ins import the errors as `onethrone.errors`.

@@ -1,11 +1,16 @@
 """Fault injection: fault types, schedules of faults, and the injector that applies faults on a host.
 
-faults, fault_types/, targets, grudges      what a fault is, and which hosts and links it hits
-schedule, schedule_cursor, scheduler        when faults start and stop
-script, scenario, scenarios, pairs          the sequences of faults that expose bugs
-generator, templates                        a schedule from a seed
-injector/                                   the program on each host
-extensions                                  looks up what plug-ins add
+faults, fault_types/                   what a fault is
+targets, target_lists, grudges         which hosts and links it hits
+limits, membership_validation          which faults are forbidden or impossible
+schedule, schedule_cursor, scheduler   when faults start and stop
+script, scenario, scenarios, pairs     the sequences of faults that expose bugs
+dns_rounds, member_rounds              such sequences for DNS faults and membership changes
+generator, templates                   a schedule from a seed
+recording                              a schedule from the faults that a test injected
+injector/                              the program on each host
+extensions                             looks up what plug-ins add
+formatting                             text for messages
 """
 
 SEED_MAX = 2**31 - 1

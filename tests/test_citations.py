@@ -215,7 +215,7 @@ def _anchor(title: str) -> str:
 # ---- names of modules ------------------------------------------------------------------------------------------------
 
 _DOTTED = re.compile(rf"`((?:{'|'.join(PRODUCT)})(?:\.\w+)+)`")
-_IN_TABLE = re.compile(r"^ {4}(\w+?)(?:\.py)? {2,}\S", re.MULTILINE)
+_IN_TABLE = re.compile(r"^(?: {4})?(\w+(?:\.py|/)?(?:, \w+/?)*) {2,}\S", re.MULTILINE)
 
 
 def stands(name: str) -> bool:
@@ -242,7 +242,7 @@ def test_the_table_of_a_packages_modules_is_true() -> None:
         for folder in PRODUCT
         for file in ROOT.joinpath(folder).rglob("__init__.py")
     }
-    listed = {folder / name for folder, names in tables.items() for name in names}
+    listed = {folder / name for folder, rows in tables.items() for row in rows for name in row.split(", ")}
     assert len(listed) > 20
     assert {
         path for path in listed if not (path.with_suffix(".py").exists() or (path / "__init__.py").exists())

@@ -12,5 +12,11 @@ Example: all servers are killed for 3 s, and elect a leader 7.1 s after their re
     what is left                              |------------ 7.1 s -------------|    missed
     cpu-wait, an uncertainty                        |-- 2 s --|                     inconclusive, if this applies too
 
-The other modules each define a type of gap with its rules. A plug-in does the same in its own modules.
+The other modules define the types of gaps and their rules. A plug-in does the same in its own modules.
+
+    leaders, step_downs, boots   no agreed leader; a leader without a quorum; a slow start
+    writes, forwarding           no acknowledged write in the cluster, or through one member
+    replica_gaps                 the gaps of a primary and its replicas
+    common, majority, members    rules that several types of gaps share
+    unclear_times                why the start or end of a gap is uncertain
 """

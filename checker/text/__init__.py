@@ -1,1 +1,1 @@
-"""Words for messages: plurals, synonyms, and a system's own vocabulary."""
+"""Words for messages: counts and lists (`plural`), "term" for "epoch" (`synonyms`), and a system's `vocabulary`."""

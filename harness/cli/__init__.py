@@ -1,4 +1,12 @@
-"""The command line, with one module per command. No other package uses click."""
+"""The command line. No other package of the core uses click.
+
+Each command has a module of its name, such as `run`. These are the other modules:
+
+    commands, extensible   `onethrone` itself, with the plug-ins' commands
+    options, ci_options    the options that commands share
+    headings, completion   the layout of --help, and tab completion
+    worker                 the entry point of child processes
+"""
 
 from __future__ import annotations
 

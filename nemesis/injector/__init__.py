@@ -32,6 +32,17 @@ The rules:
 5.  Firewall rules go into our own nftables tables, one per address family. Nobody else's rules, queues or processes are
     touched. The control path (the peer and port in $SSH_CONNECTION) and loopback are always let through.
 6.  Nothing is written outside the folder, and no table, queue, stopped process or shared memory is left behind.
+
+The modules:
+
+    daemon, relay, watchdog                         the three processes above
+    operations, actions, triggers, errors           requests, and what they do
+    host, capabilities                              the host's state, and what it supports
+    server/, network/, disk/, clock/, data_faults   the mechanisms of the faults
+    file_streams, cpu_wait, starvation              what the host reports
+    host_code, sandbox                              what plug-ins add
+    leftovers                                       cleans up after killed runs
+    linux, inotify, deadlines                       helpers
 """
 
 PROTOCOL = 1

@@ -1,1 +1,1 @@
-"""ZooKeeper's wire protocol: the message types, and their encoding as bytes (jute, packets and frames)."""
+"""ZooKeeper's wire protocol: the `messages`, and their encoding as bytes (`jute`, `packets` and `frames`)."""

@@ -1,1 +1,13 @@
-"""Tests programs that compete for a lease."""
+"""Tests programs that compete for a lease.
+
+    systems/                                    the candidates, and their lock service
+    candidate_options, plan_rules, inputs       from options to a plan, and the copies of its files
+    runs/                                       starts the candidates, and follows their work
+    schedules, nemesis/                         the faults
+    checker/                                    the guarantees
+    timeline, tracker, candidate_log, report/   who worked as leader when, and how that is shown
+    campaign, campaign_counting, series         repeated runs
+
+The rest is for other plug-ins: `bisect_subject`, `failover_timing`, `known_bugs`, `worker_inputs` (Dask), and
+`file_kind` with `system_check` (`onethrone system`).
+"""

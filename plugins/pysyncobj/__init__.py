@@ -1,1 +1,6 @@
-"""Tests pysyncobj, a Raft library in pure Python, through a small server that Onethrone provides."""
+"""Tests pysyncobj, a Raft library in pure Python, through a small server that Onethrone provides.
+
+system, release        how to run it; start here
+server_on_host         our server
+events, journal_meta   what that server reports and stores
+"""

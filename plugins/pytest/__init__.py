@@ -1,1 +1,4 @@
-"""Gives pytest tests a live cluster."""
+"""Gives pytest tests a live cluster.
+
+pytest loads `hooks`, which has the marker, the fixtures and the options. `clusters` implements them.
+"""

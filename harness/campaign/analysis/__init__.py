@@ -1,1 +1,12 @@
-"""Computes a campaign's results from its journal: its failures, what it did not test, and its verdict."""
+"""Computes a campaign's results from its journal: its failures, what it did not test, and its verdict.
+
+Start at `results`, of which every output is a view.
+
+    totals, run_list, reruns         the runs that count, and their figures
+    failure_groups, related_groups   which failed runs are the same failure
+    failure_details, failure_chart   what is shown about a failure
+    failure_names                    finds a run by the name of its failure
+    previous, retest                 which failures are new or gone since the last campaign
+    by_system, untested, verdict     the conclusions
+    overview, run_tables             the tables of the report
+"""

@@ -1,1 +1,8 @@
-"""One job of a campaign: how its child processes are started, and the outcome that they leave for the controller."""
+"""One job of a campaign: how its child processes are started, and the outcome that they leave for the controller.
+
+launcher, remote                     start a job on this machine, or on another
+host_run, outcome                    turn a finished run into its record
+coverage, downtime, warning_counts   what is counted over many runs
+follow_up, fast_findings             the failures to replay, shrink or confirm
+extension                            what plug-ins add to a run's record
+"""

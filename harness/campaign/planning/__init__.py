@@ -1,1 +1,9 @@
-"""What a campaign will run, in which order, and whether its hosts and its time allow that."""
+"""What a campaign will run, in which order, and whether its hosts and its time allow that.
+
+plan, plan_template, fast_targets   the campaign's TOML file, and its targets
+host_check, first_runs              find problems while the user is still watching
+forecast, run_count, lab_cost       estimate what will run
+rotation, swarm, time_limits        the next run's target, scenarios and length
+job_plan, confirmation              the plan of one run, and of a rerun with normal timeouts
+extension, plugin_options, hints    what plug-ins add
+"""

@@ -1,4 +1,11 @@
-"""SSH connections to hosts. They follow the OpenSSH config, and are made by either paramiko or OpenSSH."""
+"""SSH connections to hosts. They follow the OpenSSH config, and are made by either paramiko or OpenSSH.
+
+remote, process                              commands, files and forwarded ports; start here
+connection, alarms                           one connection, and its deadlines
+config, host_names                           read the OpenSSH config
+connect, host_keys, login, buffered_socket   connect with paramiko
+openssh                                      connects with the system's `ssh`
+"""
 
 from typing import Literal, get_args
 

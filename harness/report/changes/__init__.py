@@ -6,8 +6,6 @@
 
 A plug-in declares its own finder as `Reporting.changes`.
 
-The finders are separate because their evidence differs: faults and state reports, faults and ACT lines, or only log
-messages. Each returns a subclass of `LeaderChange` that adds the evidence needed to describe the change. Code that
-counts, compares, stores or prints changes needs only the base class. `harness.report.elections.leader_changes` picks
-the finder for a history.
+Each finder returns a subclass of `LeaderChange` that adds its own evidence. Code that counts, compares, stores or
+prints changes needs only the base class. `harness.report.elections.leader_changes` picks the finder for a history.
 """

@@ -6,4 +6,5 @@ The search itself is in `harness.reproduce.shrink`, which also shrinks simulated
     suspects      the schedules that are most likely to fail again, which are tried first
     case_folder   writes the folder of the smallest failing case
     pytest_file   writes that case as a pytest file
+    extension     what plug-ins add to that file
 """

@@ -1,4 +1,7 @@
-"""The rules of a run that depend on the kind of election.  `interface` lists them, and `rules_of` chooses."""
+"""The rules of a run that depend on the kind of election.  `interface` lists them, and `rules_of` chooses.
+
+`servers` has the default rules, for servers that elect a leader among themselves.
+"""
 
 from __future__ import annotations
 

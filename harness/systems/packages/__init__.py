@@ -1,1 +1,5 @@
-"""Where programs come from (conda-forge, PyPI, the user's disk), and the cache that keeps them."""
+"""Where programs come from, and the cache that keeps them.
+
+A `program` names its `source`, which fetches it into the `program_cache`. `uploads` takes programs from the user's
+disk, and plug-ins add other sources.
+"""

@@ -1,1 +1,1 @@
-"""The settings, files and status query that the built-in server shares with Apache ZooKeeper."""
+"""What the built-in server shares with Apache ZooKeeper: `settings`, `epoch_files`, and the status query `srvr`."""

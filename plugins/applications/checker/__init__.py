@@ -1,1 +1,11 @@
-"""The facts, guarantees and deadline rules for applications."""
+"""The facts, guarantees and deadline rules for applications.
+
+`history` and `checks` list what the core gets.
+
+    run_part, ops, requests                      applications in a history
+    application_writes, ledger                   the guarantee that no write is lost
+    application_recovery, recovery_rules, gaps   the guarantee that an application recovers in time
+    outages, cluster_share, causes               its outages, and who is responsible
+    downtime, downtime_text, verdict_part        what the verdict says
+    watch, scenario_evidence                     what a running test waits for, and which scenarios hit
+"""

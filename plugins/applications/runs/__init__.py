@@ -1,1 +1,4 @@
-"""What the controller does with applications during a run."""
+"""What the controller does with applications during a run.
+
+`activity` starts and stops the `traffic`. `program_client` sends that traffic to a client program.
+"""

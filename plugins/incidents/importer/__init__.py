@@ -10,4 +10,7 @@ history         writes the history and each server's log
 import_notes    describes how each file was used, and what had to be assumed
 guess           guesses a first fault schedule
 run             calls all of these in order
+
+`source_file`, `log_text` and `log_stream` take one file from bytes to records. `signs_of_life` infers when a server was
+last alive.
 """

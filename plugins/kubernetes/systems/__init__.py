@@ -1,1 +1,7 @@
-"""Adapts a system under test to pods."""
+"""Adapts a system under test to pods.
+
+in_pods, extra_services   a known system in pods, and other plug-ins' services next to it
+labeled                   a system of which we only know the leader's label or Lease
+logged_voters             recognizes a new set of voters in a log
+kubernetes_files          recognizes manifests and Helm charts, for error messages
+"""

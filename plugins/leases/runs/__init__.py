@@ -1,1 +1,6 @@
-"""What the controller does with lease candidates during a run."""
+"""What the controller does with lease candidates during a run.
+
+activity, rules                           what the core calls; start here
+run_op, first_work                        describe the lease in the history, and wait for its first holder
+deployment, monitor, working_candidates   track who is working as leader now
+"""

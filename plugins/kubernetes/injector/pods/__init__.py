@@ -2,6 +2,10 @@
 
 It shares the node's process IDs, so it sees the node's files through process 1. It talks neither to the API server nor
 to the container runtime, and uses nothing in the user's images.
+
+    host_folders       turns a pod into a host that accepts SSH logins
+    containers, logs   find a container's processes and its output
+    holds              keeps the kubelet from starting a container
 """
 
 NODE_ROOT = "/proc/1/root"
