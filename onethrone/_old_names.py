@@ -20,18 +20,12 @@ def _inside(old_table: str, keys: dict[str, str], new_table: str = "") -> dict[s
     return {f"{old_table}.{old}": f"{new_table or old_table}.{new}" for old, new in keys.items()}
 
 
-ENVIRONMENT_VARIABLES: dict[str, str] = {"ONETHRONE_DECIDERS": "ONETHRONE_COORDINATORS"}
-"""Variables that the command under `[in_force]` of a system file gets. They are set under both names."""
-
 CODES: dict[str, tuple[str, ...]] = {
     "application-lost-write": ("lost-write:application", "lost-write:unknown"),
     "application-write-lost-by-cluster": ("lost-write:cluster",),
     "lost-append": (),  # it always failed a run, so naming it never had an effect
 }
 """Codes of release 0.6 in `--fail-on` and `--accept`, each with the names that now select the same findings."""
-
-RULED_OUT: dict[str, str] = {"lost-writes": "lost-write", "duplicate-writes": "duplicate-write"}
-"""Values of `rules_out` in release 0.6."""
 
 # ---- keys of the files that users write ------------------------------------------------------------------------------
 

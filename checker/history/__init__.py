@@ -7,7 +7,7 @@ reader    reads a history as a stream
 ordering  sorts ops by when they happened
 """
 
-from onethrone.checker.history.op import JSON_ERRORS, Op, OpType, Process, decode, describe_json_error, encode
+from onethrone.checker.history.op import JSON_ERRORS, Op, OpType, Process, Time, decode, describe_json_error, encode
 from onethrone.checker.history.ordering import ordered
 from onethrone.checker.history.reader import FILE_NAMES, LINE_BYTES_MAX, History, HistoryError, locate, read
 from onethrone.checker.history.writer import Writer
@@ -21,6 +21,7 @@ __all__ = [
     "Op",
     "OpType",
     "Process",
+    "Time",
     "Writer",
     "decode",
     "describe_json_error",

@@ -5,6 +5,6 @@ workers, operations                        run the clients of any workload, and 
 registers, rates, own_range, final_reads   the built-in workload of unique values
 appends, bursts                            contended lists, and the fault type `load`
 custom, endpoints                          the user's own workload, and the local ports that it connects to
-connections, zookeeper, json_lines         clients that use a socket
-driver_protocol, driver_restarts           clients that are separate programs
+connections, zookeeper                     clients that use a socket
+driver_restarts                            clients that are separate programs
 """

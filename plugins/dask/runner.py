@@ -25,7 +25,6 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.launcher import JobLauncher, backoff_s, own_outcome
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
-from onethrone.harness.campaign.state import MB
 from onethrone.harness.plan import toml_document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.runs.series.child import ChildProcess, exit_reason, stop_orphans
@@ -164,7 +163,7 @@ class JobRunner:
             if (job := self._jobs.get(name)) and job.ending is None:
                 job.child.kill()
         finished, self._finished = self._finished, []
-        free_mb, least_mb = shutil.disk_usage(self._root).free / MB, self._plan.budget.free_mb
+        free_mb, least_mb = shutil.disk_usage(self._root).free / 1e6, self._plan.budget.free_mb
         if free_mb < least_mb:
             return RemoteReply(finished, problem=f"the worker's temporary folder has less than {least_mb:g} MB free")
         has_room = self._pool.has_room(len(self._jobs)) and self._check_at is None

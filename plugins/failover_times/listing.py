@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from onethrone.harness.runs.series.listing import SeriesHeadline, SeriesListing
 from onethrone.plugins.failover_times import metrics, report
+from onethrone.plugins.serve.series_listing import SeriesHeadline, SeriesListing
 
 
 def _read(text: bytes) -> SeriesHeadline:

@@ -16,11 +16,11 @@ from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
-from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.model.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem.files import with_current_names
 from onethrone.plugins.failover_times.rounds import Outcome, Round
 
 FILE = "failover.json"
@@ -234,4 +234,4 @@ def load(path: Path, where: str = "") -> Failover:
 
 def decode(text: bytes) -> Failover:
     """Decode a `failover.json`.  Raises one of JSON_ERRORS."""
-    return msgspec.json.decode(_old_files.upgrade_saved(text, FILE), type=Failover)
+    return msgspec.json.decode(with_current_names(text, FILE), type=Failover)

@@ -11,10 +11,10 @@ from typing import Any
 from onethrone.checker.text.plural import plural
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
-from onethrone.harness.util.terminal.columns import aligned
 from onethrone.harness.util.terminal.printing import Row, colored, with_rows
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.grudges import SHAPES
+from onethrone.plugins.failover_times.columns import aligned
 from onethrone.plugins.failover_times.metrics import (
     Distribution,
     Failover,

@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from onethrone.checker.history.op import Time
+from onethrone.checker.history import Time
 from onethrone.checker.model.extensions import RunKeys
 from onethrone.checker.model.schema import RunOp, RunPart
 

@@ -47,9 +47,9 @@ from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.systems.timeouts import Timeout
-from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
 from onethrone.plugins.pypi import pypi
 from onethrone.plugins.pysyncobj import journal_meta, release
+from onethrone.plugins.pysyncobj.client import JsonLinesClients, JsonLinesRegisters
 from onethrone.plugins.pysyncobj.events import EVENTS, PySyncObjEvents
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"

@@ -1,7 +1,7 @@
 """Lists every run and campaign in a results folder, as the rows of a table.
 
 A folder with a history or `results.json` is a run. A folder with one of `_series_kinds` is a series of runs: a
-campaign, a shrink on hosts, or a kind that a plug-in offers (`harness.runs.series.listing`). Every folder
+campaign, a shrink on hosts, or a kind that a plug-in offers (`plugins.serve.series_listing`). Every folder
 except a run's is searched recursively, and the runs of a series are listed below the series. A row is built from
 `results.json` (or the file of the series) and the history's first line, and is cached until one of these files
 changes. So a rescan costs two `stat` calls per finished run, and reads no history.
@@ -25,13 +25,13 @@ from typing import Any
 
 import msgspec
 
-from onethrone import _old_files
 from onethrone.checker.catalog import saved_violation_fails
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.extension import offers_to
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
-from onethrone.harness.runs.series.listing import SeriesListing
+from onethrone.harness.util.filesystem.files import with_current_names
 from onethrone.harness.util.formats.toml import DOTS_MAX
+from onethrone.plugins.serve.series_listing import SeriesListing
 from onethrone.plugins.serve.tree import NotFound, Tree
 
 DEPTH_MAX = 8
@@ -424,7 +424,7 @@ def _fails_run(result: _Result) -> bool:
 
 def _results_fields(text: bytes) -> dict[str, Any]:
     """Returns the row fields from the contents of `results.json`."""
-    results = _results.decode(_old_files.upgrade_saved(text, "results.json"))
+    results = _results.decode(with_current_names(text, "results.json"))
     violated = [result for result in results.results.values() if _fails_run(result)]
     violations = [violation for result in violated for violation in result.violations]
     first = min(violations, key=lambda violation: violation.time, default=None)

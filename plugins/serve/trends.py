@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone import _old_files
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.campaign.outputs.figures import MEDIAN_MIN
+from onethrone.harness.util.filesystem.files import with_current_names
 from onethrone.plugins.serve.catalog import FILE_MAX, CatalogRow
 from onethrone.plugins.serve.tree import NotFound, Tree
 
@@ -135,7 +135,7 @@ def _executions(tree: Tree, rows: Sequence[CatalogRow]) -> list[CampaignExecutio
     for row in rows:
         try:
             with tree.open(tree.find(f"{row.path}/summary.json")) as file:
-                summary = _decoder.decode(_old_files.upgrade_saved(file.read(FILE_MAX), "summary.json"))
+                summary = _decoder.decode(with_current_names(file.read(FILE_MAX), "summary.json"))
         except (NotFound, OSError, *JSON_ERRORS):
             continue
         before = {msgspec.structs.astuple(group) for group in executions[-1].summary.groups} if executions else None

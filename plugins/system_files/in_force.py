@@ -31,13 +31,13 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from onethrone import _old_files, _old_names
 from onethrone.checker.text.plural import plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import oldest_releases, timeouts
 from onethrone.harness.systems.interface import Port
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.script import Script
+from onethrone.harness.util.filesystem.files import with_current_names
 from onethrone.harness.util.formats.toml import Document
 from onethrone.harness.util.process import signals
 from onethrone.nemesis.formatting import join_names
@@ -45,6 +45,9 @@ from onethrone.plugins.system_files import programs
 from onethrone.plugins.system_files.commands_on_host import LIBRARY
 from onethrone.plugins.system_files.placeholders import Value
 from onethrone.plugins.system_files.tables import AssumedTable, SystemFile
+
+_OLD_VARIABLES = {"ONETHRONE_DECIDERS": "ONETHRONE_COORDINATORS"}
+"""The command gets these variables under both names, so that system files of release 0.5 keep working."""
 
 HELPER: dict[str, Callable[[], bytes]] = {
     f"{LIBRARY}/onethrone/on_host.py": (resources.files("onethrone") / "on_host.py").read_bytes
@@ -110,7 +113,7 @@ def ask(
     needed = programs.used_by(file.programs, file.start, [file.in_force.command]).values()
     env = dict(env or {})
     # Scripts that were written for earlier releases read these variables under their old names.
-    env |= {old: env[new] for old, new in _old_names.ENVIRONMENT_VARIABLES.items() if new in env}
+    env |= {old: env[new] for old, new in _OLD_VARIABLES.items() if new in env}
     script = Script(
         file.in_force.command,
         files | {name: read() for name, read in HELPER.items()},
@@ -120,7 +123,7 @@ def ask(
 
     def ask_host(name: str) -> InForceAnswer:
         try:
-            printed = _old_files.upgrade_saved(hosts[name](script).encode(), "[in_force]")
+            printed = with_current_names(hosts[name](script).encode(), "[in_force]")
             return msgspec.json.decode(printed, type=InForceAnswer)
         except HostError as error:
             problem = error.problem.removeprefix(f"{error.host}: ")

@@ -29,10 +29,10 @@ from onethrone.harness.systems.interface import (
 )
 from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.systems.zookeeper_protocol import epoch_files, srvr
+from onethrone.harness.systems.zookeeper_protocol import epoch_files
 from onethrone.harness.systems.zookeeper_protocol.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.harness.workloads.interface import Connect
-from onethrone.plugins.zookeeper import members, txn_log
+from onethrone.plugins.zookeeper import members, srvr, txn_log
 from onethrone.plugins.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.plugins.zookeeper.log_format import ZooKeeperFormat
 from onethrone.plugins.zookeeper.release import (

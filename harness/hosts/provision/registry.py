@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from onethrone.extension import ExtensionPoint, Loader, Named, PluginError, by_name
+from onethrone.extension import ExtensionPoint, Loader, Named, PluginError, by_name, unambiguous
 from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.hosts.provision.interface import Hosts, HostSpec, Provisioner, SupportsBuild, refuse_missing
 
@@ -49,18 +49,25 @@ def _ssh_config() -> Provisioner:
     return PROVISIONER
 
 
-_BUILT_IN = {"lab": _lab, "containers": _containers, "vms": _vms, _EXISTING: _ssh_config}
-"""The built-in provisioners. No plug-in can replace them."""
+BUILT_IN = (Named("lab", _lab), Named("containers", _containers), Named("vms", _vms), Named(_EXISTING, _ssh_config))
+"""The core's own provisioners, declared as a plug-in declares its `hosts`."""
+
+_OURS = unambiguous(("onethrone", named) for named in BUILT_IN)
+
+
+def _declared() -> dict[str, tuple[str, Loader[Provisioner]]]:
+    """Maps each host type to its provider and its loader. No plug-in can replace or break a built-in type."""
+    return _OURS | {scheme: found for scheme, found in by_name(HOSTS).items() if scheme not in _OURS}
 
 
 def schemes() -> tuple[str, ...]:
     """Returns the names of all known host types, with the built-in ones first."""
-    return tuple(dict.fromkeys([*_BUILT_IN, *by_name(HOSTS)]))
+    return tuple(_declared())
 
 
 def is_local(spec: HostSpec) -> bool:
     """Returns True if a built-in provisioner creates these hosts on this machine, so they cost only CPU and memory."""
-    return spec.provisioned and spec.scheme in _BUILT_IN
+    return spec.provisioned and spec.scheme in _OURS
 
 
 def is_lab(spec: HostSpec) -> bool:
@@ -75,9 +82,7 @@ def can_lose_power(spec: HostSpec) -> bool:
 
 def provisioner(scheme: str) -> Provisioner:
     """Returns the provisioner for a host type. Raises UsageError if it is unknown or cannot be loaded."""
-    if scheme in _BUILT_IN:
-        return _BUILT_IN[scheme]()
-    declared = by_name(HOSTS)
+    declared = _declared()
     if scheme not in declared:
         raise UsageError(f"unknown host type {scheme!r}{_suggest_scheme(scheme)}")
     return _load(scheme, *declared[scheme])
@@ -149,7 +154,7 @@ def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool 
 
 
 def _load(scheme: str, plugin: str, load: Loader[Provisioner]) -> Provisioner:
-    """Loads a plug-in's provisioner, and validates it. Raises UsageError."""
+    """Loads a provisioner, and validates it. Raises UsageError."""
     try:
         loaded = load()
     except PluginError as error:

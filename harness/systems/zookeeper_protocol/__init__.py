@@ -1,1 +1,1 @@
-"""What the built-in server shares with Apache ZooKeeper: `settings`, `epoch_files`, and the status query `srvr`."""
+"""What the built-in server shares with Apache ZooKeeper: `settings` and `epoch_files`."""

@@ -50,7 +50,12 @@ def read_saved(path: Path, file_name: str = "") -> bytes:
 
     `file_name` is the name under which such a file is usually saved, in case the user has renamed it.
     """
-    return _old_files.upgrade_saved(read(path), file_name or path.name)
+    return with_current_names(read(path), file_name or path.name)
+
+
+def with_current_names(text: bytes, file_name: str) -> bytes:
+    """Like `read_saved`, for JSON that the caller has read itself. Corrupt text is returned unchanged."""
+    return _old_files.upgrade_saved(text, file_name)
 
 
 def read_record(path: Path, kind: type[T]) -> T | None:

@@ -1,1 +1,1 @@
-"""Writes to the terminal: safe and colored text (`printing`), tables (`columns`), and progress (`progress`)."""
+"""Writes to the terminal: safe and colored text (`printing`) and progress (`progress`)."""

@@ -6,14 +6,16 @@ from typing import Literal
 
 import msgspec
 
-from onethrone import _old_names
 from onethrone.checker.model.schema import RunOp, RunPart
 from onethrone.checker.model.units import Seconds
+
+_OLD_RULED_OUT = {"lost-writes": "lost-write", "duplicate-writes": "duplicate-write"}
+"""Values of `rules_out` in release 0.6, each with its current name."""
 
 
 def ruled_out(names: tuple[str, ...]) -> tuple[str, ...]:
     """Returns the values of an application's `rules_out` in their current spelling, or raises ValueError."""
-    current = tuple(_old_names.RULED_OUT.get(name, name) for name in names)
+    current = tuple(_OLD_RULED_OUT.get(name, name) for name in names)
     for name in current:
         if name not in ("lost-write", "duplicate-write"):
             raise ValueError(f'rules_out can have "lost-write" and "duplicate-write", but not {name!r}')

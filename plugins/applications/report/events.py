@@ -14,7 +14,6 @@ from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
 from onethrone.harness.report.events.window import SLACK_NS, outage_record
 from onethrone.harness.report.formatting import in_quotes
-from onethrone.harness.report.server_logs.logs import SCANNED_LINES_MAX
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.ops import (
     APPLICATION_LIST,
@@ -24,6 +23,9 @@ from onethrone.plugins.applications.checker.ops import (
 )
 from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
+
+SCANNED_LINES_MAX = 50_000
+"""The most lines of an application's log that one search reads."""
 
 LATE_LOG_NS = 60_000_000_000
 """How much later an application may still log something about a write, for example after a timeout."""

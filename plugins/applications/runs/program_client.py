@@ -22,9 +22,9 @@ import msgspec
 
 from onethrone.checker.text.plural import plural
 from onethrone.harness import ConnectionRefused
-from onethrone.harness.workloads import driver_protocol
 from onethrone.harness.workloads.connections import describe_error, disconnect, remaining_s
 from onethrone.harness.workloads.interface import ClientError, OperationFailed, OutcomeUnknown, SocketLike
+from onethrone.plugins.system_files import driver_protocol
 
 RESPONSE_BYTES_MAX = 64 << 20
 FINAL_ANSWER_S = 10.0

@@ -11,8 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import JSON_ERRORS
-from onethrone.checker.history.op import Time
+from onethrone.checker.history import JSON_ERRORS, Time
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.util.filesystem import files
 

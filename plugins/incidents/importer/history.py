@@ -14,8 +14,7 @@ from typing import IO, Any
 
 import msgspec
 
-from onethrone.checker.history import Op
-from onethrone.checker.history.op import encode
+from onethrone.checker.history import Op, encode
 from onethrone.harness.results import log_index
 from onethrone.harness.results.folder import RunFolder
 from onethrone.plugins.incidents.importer.clocks import Clocks

@@ -5,8 +5,7 @@ from __future__ import annotations
 import shlex
 
 from onethrone.harness.hosts.injector_client import Line
-from onethrone.harness.runs.deployment import Deployment
-from onethrone.nemesis.injector.file_streams import READ_PERIOD_S
+from onethrone.harness.runs.deployment import Deployment, log_period_s
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 from onethrone.plugins.leases.systems.parts import heartbeat_of
 
@@ -22,7 +21,7 @@ class LeaseDeployment(Deployment):
     @property
     def log_period_s(self) -> float:
         """The shortest period, because even a short overlap of two lease holders is a violation."""
-        return READ_PERIOD_S
+        return log_period_s(detect_s=0)
 
     def stream_logs(self) -> None:
         super().stream_logs()

@@ -27,9 +27,9 @@ from onethrone.harness.systems.reports import (
     StoredState,
     UnreadableLine,
 )
-from onethrone.harness.workloads.json_lines import JsonLinesClients
 from onethrone.plugins.pypi import pypi
 from onethrone.plugins.pysyncobj import journal_meta, release
+from onethrone.plugins.pysyncobj.client import JsonLinesClients
 from onethrone.plugins.pysyncobj.events import PySyncObjEvents
 from onethrone.plugins.pysyncobj.system import PySyncObjSettings
 from tests.support.addresses import network

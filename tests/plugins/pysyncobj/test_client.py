@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
-from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
+from onethrone.plugins.pysyncobj.client import JsonLinesClients, JsonLinesRegisters
 
 
 @contextmanager
