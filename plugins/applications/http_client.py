@@ -29,10 +29,10 @@ from urllib.parse import urljoin, urlsplit
 
 import jmespath
 
-from onethrone.harness import ConnectionRefused
+from onethrone.errors import ConnectionRefused
 from onethrone.harness.workloads.connections import describe_error, disconnect, remaining_s
 from onethrone.harness.workloads.endpoints import Relay
-from onethrone.harness.workloads.interface import ClientError, OperationFailed, OutcomeUnknown, SocketLike
+from onethrone.systems import ClientError, OperationFailed, OutcomeUnknown, SocketLike
 
 VALUE = "{value}"
 IN_FLIGHT_MAX = 128

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.plugins.applications.plan.hosts import with_applications
 from onethrone.plugins.applications.plan.schema import applications_of
 from onethrone.plugins.kubernetes.systems.extra_services import ExtraServices, PodNames
+from onethrone.systems import Ensemble, System
 
 
 def _add(system: System, plan: Plan, ensemble: Ensemble, pod_names: PodNames) -> System:

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan import left_out
 from onethrone.harness.plan.left_out import MARKER

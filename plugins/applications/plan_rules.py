@@ -7,12 +7,12 @@ import dataclasses
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.rules import PlanRules
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.applications.nemesis.client_scenarios import default_application_limit_s
 from onethrone.plugins.applications.plan import checks
 from onethrone.plugins.applications.plan.hosts import with_applications
 from onethrone.plugins.applications.plan.schema import applications_of
+from onethrone.systems import Ensemble, System
 
 
 class ApplicationPlanRules(PlanRules):

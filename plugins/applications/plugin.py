@@ -77,7 +77,7 @@ def _activity() -> type[Activity]:
 
 
 def _routed_client() -> object:
-    from onethrone.harness.workloads.interface import RoutedClient
+    from onethrone.systems import RoutedClient
 
     return RoutedClient
 

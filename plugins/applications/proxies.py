@@ -13,9 +13,9 @@ import re
 from collections.abc import Collection, Mapping
 from pathlib import PurePosixPath
 
-from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import WithServices, uses
 from onethrone.plugins.images.containers import container_in
+from onethrone.systems import ServerSpec, System
 
 _PROXY = re.compile(
     r"proxy|bouncer|pooler|balancer|router|pgpool|pgcat|pgdog|odyssey|supavisor|maxscale|mongos\b|nutcracker|predixy"

@@ -8,7 +8,6 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, service_hosts, time_limit_s
 from onethrone.harness.runs.scheduling.rules import ScheduleExtension, UsualFaults
-from onethrone.harness.systems.interface import System
 from onethrone.nemesis.fault_types.interface import CONVERGED
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Context
@@ -26,6 +25,7 @@ from onethrone.plugins.applications.nemesis.client_scenarios import (
 from onethrone.plugins.applications.nemesis.targets import APPLICATION_TARGETS
 from onethrone.plugins.applications.plan.hosts import hosts_of_applications
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, applications_of
+from onethrone.systems import System
 
 
 class ApplicationSchedules(ScheduleExtension):

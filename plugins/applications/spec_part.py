@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from onethrone.harness.systems.interface import ServerSpec
+from onethrone.systems import ServerSpec
 
 _NOUN = "application"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.campaign.planning.extension import (
     CampaignPlanning,
 )

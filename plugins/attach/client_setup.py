@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from onethrone.extension import offered, offers_to
-from onethrone.harness.workloads.interface import Clients, Connect
 from onethrone.plugins.attach.system import RunningServer
+from onethrone.systems import Clients, Connect
 
 Servers = Mapping[str, RunningServer]
 """Running servers, by service name."""

@@ -6,12 +6,11 @@ import ipaddress
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.systems import oldest_releases, registry
-from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.util.process import signals
 from onethrone.nemesis.formatting import join_names
@@ -23,6 +22,7 @@ from onethrone.plugins.attach.system import (
     RunningServer,
     SupportsAttach,
 )
+from onethrone.systems import Ensemble, Node, System
 
 
 class FoundCluster(NamedTuple):

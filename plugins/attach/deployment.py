@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from typing import Any
 
 from onethrone.checker.model.schema import RunOp
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.systems.interface import ServerSpec
 from onethrone.plugins.attach.spec_part import poller_of
 from onethrone.plugins.attach.system import WHERE, AttachedSystem
+from onethrone.systems import ServerSpec
 
 LOG_STREAMER, POLLER = "log", "asker"
 """The names by which a host's injector knows the two helper processes."""

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.harness import HostError, UnusableHosts
+from onethrone.errors import HostError, UnusableHosts
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.cluster import ConnectedHosts

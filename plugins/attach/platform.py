@@ -12,13 +12,13 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts, connected
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.platform import PlacedSystem, Platform, PlatformPreview
-from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.attach.configuration import read_cluster
 from onethrone.plugins.attach.deployment import AttachedDeployment
 from onethrone.plugins.attach.finding import find_server, find_servers, with_scripts
 from onethrone.plugins.attach.plan import attach_of
 from onethrone.plugins.attach.system import AttachedSystem
+from onethrone.systems import Ensemble, System
 
 
 class AttachPlatform(Platform):

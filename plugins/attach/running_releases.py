@@ -17,9 +17,7 @@ from typing import NamedTuple
 from onethrone.harness import UsageError, joined
 from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import LogFormat, ServerNames
-from onethrone.harness.systems.oldest_releases import OldestRelease
-from onethrone.harness.systems.reports import HostTime, ProcessStarted
+from onethrone.systems import HostTime, LogFormat, OldestRelease, ProcessStarted, ServerNames
 
 _MAY_NAME_RELEASE = re.compile(r"version|starting|\) \d+\.\d", re.IGNORECASE)
 """Matches the lines that may contain a version. Only these are parsed, because a long log takes seconds."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import NamedTuple
 
-from onethrone.harness.systems.interface import ServerSpec
+from onethrone.systems import ServerSpec
 
 
 class _Poller(NamedTuple):

@@ -28,22 +28,25 @@ from onethrone.checker.interface import Need
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.interface import (
-    ClientSpec,
-    Command,
-    Ensemble,
-    GuaranteeSpec,
-    Profile,
-    ServerPort,
-    ServerSpec,
-    System,
-)
-from onethrone.harness.systems.reports import GroupCreated, HostTime, LogParser, StateReport
 from onethrone.harness.systems.script import Script
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.faults import CORE_FAULT_TYPES, fault_types_of
 from onethrone.plugins.attach.spec_part import poller_of
+from onethrone.systems import (
+    ClientSpec,
+    Command,
+    Ensemble,
+    GroupCreated,
+    GuaranteeSpec,
+    HostTime,
+    LogParser,
+    Profile,
+    ServerPort,
+    ServerSpec,
+    StateReport,
+    System,
+)
 
 WHERE = "[attach]"
 """The `where` of errors about servers that are already running."""

@@ -13,7 +13,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.text.plural import plural
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.runs.series import goals
 from onethrone.harness.runs.series.odds import miss_probability
 from onethrone.harness.runs.series.record import Outcome

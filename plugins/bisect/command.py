@@ -49,7 +49,6 @@ from onethrone.harness.runs.options import (
 )
 from onethrone.harness.runs.series import goals
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Profile, System, Versioned
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import did_you_mean
@@ -57,6 +56,7 @@ from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.printing import colored, with_rows
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.bisect.subject import subject_of
+from onethrone.systems import Profile, System, Versioned
 
 if TYPE_CHECKING:
     from onethrone.plugins.bisect.bisection import Bisection

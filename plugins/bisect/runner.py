@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from onethrone.checker import catalog
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.text.plural import plural
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.settings import with_settings

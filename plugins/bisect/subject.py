@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from onethrone.errors import UsageError
 from onethrone.extension import offers_to
-from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Profile
+from onethrone.systems import Profile
 
 
 class BisectSubject:

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.util.formats.toml import did_you_mean
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import working

@@ -13,9 +13,9 @@ import re
 from collections.abc import Sequence
 
 from onethrone.harness import Message, Option
-from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.harness.systems.services import uses
 from onethrone.plugins.images.containers import container_in
+from onethrone.systems import ServerSpec, System
 
 _INFRASTRUCTURE = re.compile(
     r"proxy|bouncer|pgpool|pgcat|odyssey|envoy|traefik|nginx|sentinel|exporter|prometheus|grafana|adminer|pgadmin"

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.checker.text.plural import join_with_and
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.util import secret_detection
 from onethrone.harness.util.filesystem import files

@@ -23,7 +23,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.text.plural import join_with_and
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.plugins.compose import mounts
 from onethrone.plugins.compose.model import Model

@@ -20,7 +20,6 @@ import tomli_w
 
 from onethrone.harness import Text, UsageError, joined
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.systems.logs.log_formats import decided_by
 from onethrone.harness.systems.logs.log_parsing import exit_reason, printable, sample_line
 from onethrone.harness.util.formats.toml import Document
@@ -36,6 +35,7 @@ from onethrone.plugins.images.containers import Service
 from onethrone.plugins.system_files import schema
 from onethrone.plugins.system_files.sources import is_compose_file
 from onethrone.plugins.system_files.tables import AssumedTable, SystemFile
+from onethrone.systems import Ensemble, Node
 
 TEMPLATE = Path(__file__).with_name("template.toml")
 JOB_LINES = 12

@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.text.plural import join_with_and
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.util import masking
 from onethrone.harness.util.filesystem import files, private_files
 from onethrone.plugins.compose import config, copies, keys, model, mounts, secrets

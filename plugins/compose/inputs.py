@@ -8,7 +8,6 @@ from pathlib import Path
 
 from onethrone.harness.plan.system_inputs import InputSources, SettingValues
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.filesystem.saved_copies import is_in_run, shown_text
 from onethrone.harness.util.formats.toml import Document
@@ -18,6 +17,7 @@ from onethrone.plugins.compose.variables import without_variables
 from onethrone.plugins.system_files import schema, sources
 from onethrone.plugins.system_files.inputs import TomlInputs
 from onethrone.plugins.system_files.sources import is_compose_file
+from onethrone.systems import Ensemble
 
 
 class ComposeInputs(TomlInputs):

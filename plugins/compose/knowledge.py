@@ -21,18 +21,16 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
+from onethrone.errors import HostError, UsageError
 from onethrone.extension import offered, offers_to
-from onethrone.harness import HostError, UsageError
 from onethrone.harness.systems import oldest_releases, registry
-from onethrone.harness.systems.oldest_releases import OldestRelease
-from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.util.filesystem import saved_copies
-from onethrone.harness.workloads.interface import Clients, Connect
 from onethrone.plugins.attach.client_setup import LOGINS_MAX, Login, Servers
 from onethrone.plugins.attach.system import PORTS_MAX, RunningServer
 from onethrone.plugins.images.containers import Service
 from onethrone.plugins.system_files import catalog, schema
 from onethrone.plugins.system_files.tables import AssumedTable, ImportsTable, SystemFile
+from onethrone.systems import Clients, Connect, OldestRelease, StateReport
 
 LOCKED = "the servers require TLS, or a password that is not in the Compose file"
 FILES_MAX = 32

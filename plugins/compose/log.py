@@ -25,7 +25,10 @@ from typing import Any
 
 from onethrone.harness.systems.logs import log_formats
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.reports import (
+from onethrone.plugins.images.containers import Service
+from onethrone.plugins.system_files.log import WHEN_READ, PatternLogParser
+from onethrone.plugins.system_files.names import NameIndex
+from onethrone.systems import (
     HostTime,
     ProcessStarted,
     ProcessStopped,
@@ -34,9 +37,6 @@ from onethrone.harness.systems.reports import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.plugins.images.containers import Service
-from onethrone.plugins.system_files.log import WHEN_READ, PatternLogParser
-from onethrone.plugins.system_files.names import NameIndex
 
 RESTARTED_INSIDE = "(the server was restarted from inside its container)"
 

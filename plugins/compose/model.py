@@ -17,11 +17,11 @@ from msgspec import Meta, field
 
 from onethrone.harness.systems.interface import Condition
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
-from onethrone.harness.systems.sandbox import HealthCheck
 from onethrone.nemesis.injector.network.resolver import NAME
 from onethrone.plugins.compose.mounts import Tree
 from onethrone.plugins.images import tools
 from onethrone.plugins.images.containers import Container, Service, Volume, VolumeFile
+from onethrone.systems import HealthCheck
 
 HOSTNAME_MAX = 63
 SERVICES_MAX = 64

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan import option_steps, system_inputs
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.option_steps import OptionSteps, PlanRequest

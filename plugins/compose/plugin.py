@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.system_inputs import SystemInputs
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.runs.activity import Activity
-    from onethrone.harness.systems.interface import System
+    from onethrone.systems import System
 
 
 SUFFIXES = (".yaml", ".yml")

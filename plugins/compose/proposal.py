@@ -29,9 +29,7 @@ from typing import Literal, NamedTuple
 
 import tomli_w
 
-from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.logs.log_parsing import printable
-from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.util.formats.toml import Document
 from onethrone.plugins.compose import wording
 from onethrone.plugins.compose.log import MemberNames
@@ -40,6 +38,7 @@ from onethrone.plugins.images.containers import Service
 from onethrone.plugins.system_files import placeholders
 from onethrone.plugins.system_files.log import PatternLogParser
 from onethrone.plugins.system_files.patterns import PatternSet
+from onethrone.systems import Node, StateReport
 
 DEADLINE_FACTOR, DEADLINE_MIN_S = 5, 10
 UNMEASURED_DEADLINE_S = 30

@@ -26,10 +26,10 @@ from dataclasses import dataclass, field, replace
 
 from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.logs.log_formats import LogFormat, MessageReader, Record, ServerNames, decided_by
-from onethrone.harness.systems.reports import HostTime, Role, StateReport
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.compose import guess, knowledge
 from onethrone.plugins.images.containers import Service
+from onethrone.systems import HostTime, Role, StateReport
 
 LINES_MAX = 20_000
 """Maximum number of a service's first lines that are read."""

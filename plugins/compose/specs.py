@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from onethrone.harness.systems.interface import ServerSpec, Startup
-from onethrone.harness.systems.services import service
 from onethrone.plugins.images.containers import Service
+from onethrone.systems import ServerSpec, Startup, service
 
 
 def startup_of(one: Service) -> Startup:

@@ -35,24 +35,10 @@ from onethrone.checker.model.replication import Replication
 from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import registry, services, timeouts
-from onethrone.harness.systems.interface import (
-    ClientSpec,
-    Ensemble,
-    GuaranteeSpec,
-    Profile,
-    ServerPort,
-    ServerSpec,
-    System,
-    SystemSettings,
-    Timing,
-    run_length_s,
-)
 from onethrone.harness.systems.logs.log_formats import LogFormat, decided_by
-from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.timeouts import NumericSetting
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
-from onethrone.harness.workloads.interface import Connect
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.attach import system as attached
 from onethrone.plugins.attach.client_setup import Login
@@ -68,6 +54,20 @@ from onethrone.plugins.system_files.log import PatternLogParser
 from onethrone.plugins.system_files.sources import is_compose_file
 from onethrone.plugins.system_files.system import TomlSystem, first_comment, settings_class, with_settings
 from onethrone.plugins.system_files.tables import SERVER_COMMANDS, SystemFile
+from onethrone.systems import (
+    ClientSpec,
+    Connect,
+    Ensemble,
+    GuaranteeSpec,
+    Profile,
+    ServerPort,
+    ServerSpec,
+    StateReport,
+    System,
+    SystemSettings,
+    Timing,
+    run_length_s,
+)
 
 BOOT_DEADLINE_S = 120.0
 """The default of `boot_s`. It is generous, because an entrypoint may do anything before it starts the server."""

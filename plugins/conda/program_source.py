@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 
-from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.packages.source import FetchRequest, ProgramSource
 from onethrone.plugins.conda import conda
+from onethrone.systems import Program
 
 
 class CondaSource(ProgramSource):

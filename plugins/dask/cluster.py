@@ -7,7 +7,7 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.campaign.jobs.remote import WorkerCluster
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.simulator.sweep import WorkerPool, WorkersGone

@@ -24,7 +24,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.host_run import run_folder
 from onethrone.harness.campaign.jobs.launcher import backoff_s

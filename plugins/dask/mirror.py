@@ -26,7 +26,7 @@ from pathlib import Path
 import msgspec
 
 import onethrone
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Notify
 from onethrone.harness.plan.schema import Plan, host_names, system_of

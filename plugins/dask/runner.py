@@ -20,7 +20,7 @@ from typing import BinaryIO, NoReturn, TypeVar
 
 import msgspec
 
-from onethrone.harness import HarnessError, UsageError
+from onethrone.errors import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.launcher import JobLauncher, backoff_s, own_outcome

@@ -22,7 +22,7 @@ from typing import Any
 
 from onethrone.harness.workloads.appends import append_by_cas
 from onethrone.harness.workloads.connections import ClientSession, describe_error, remaining_s
-from onethrone.harness.workloads.interface import ClientError, Connect, OperationFailed, SocketLike
+from onethrone.systems import ClientError, Connect, OperationFailed, SocketLike
 
 PREFIX, AFTER = b"onethrone/", b"onethrone0"
 """The keys of all registers, and the first key after them."""

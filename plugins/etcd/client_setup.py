@@ -8,11 +8,11 @@ from contextlib import closing
 from functools import partial
 
 from onethrone.harness.util import masking
-from onethrone.harness.workloads.interface import ClientError, Connect
 from onethrone.plugins.attach.client_setup import LOGIN_S, ClientSetup, Login, Servers
 from onethrone.plugins.attach.system import ClientsLockedOut
 from onethrone.plugins.etcd import attach
 from onethrone.plugins.etcd.client import EtcdClients
+from onethrone.systems import ClientError, Connect
 
 
 def logins_in(variables: Mapping[str, str], commands: str) -> Iterator[Login]:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.logs.log_parsing import go_duration_s
 from onethrone.plugins.attach.client_setup import Login, Servers

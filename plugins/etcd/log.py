@@ -36,10 +36,9 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import Record
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
-from onethrone.harness.systems.reports import HostTime, ProcessStarted, Role, ServerReport, StateReport, UnreadableLine
 from onethrone.plugins.etcd.members import MemberIds
+from onethrone.systems import HostTime, ProcessStarted, Record, Role, ServerReport, StateReport, UnreadableLine
 
 LOG = "server.log"
 

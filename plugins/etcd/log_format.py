@@ -33,7 +33,8 @@ from onethrone.harness.systems.logs.log_parsing import (
     go_duration_s,
     signature_of,
 )
-from onethrone.harness.systems.reports import (
+from onethrone.plugins.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
+from onethrone.systems import (
     GrantedEpoch,
     HostTime,
     ProcessStarted,
@@ -43,7 +44,6 @@ from onethrone.harness.systems.reports import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.plugins.etcd.log import BECAME, ID, LOST, EtcdReader, text_field
 
 SHUTDOWN_NS = 30 * 10**9
 """Maximum time that a shutdown takes. Later lines are from a process whose start is missing in the log."""

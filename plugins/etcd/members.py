@@ -17,11 +17,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from onethrone.checker.model.schema import Members
-from onethrone.harness.systems.interface import DesignedExit
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
 from onethrone.harness.workloads.connections import remaining_s
-from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.plugins.etcd.client import EtcdSession
+from onethrone.systems import DesignedExit, OperationFailed, OutcomeUnknown
 
 HEALTH_INTERVAL_S = 5.0
 """etcd refuses a change until it has been connected to its peers for this long."""

@@ -17,9 +17,8 @@ from onethrone.harness.systems.extra_options import (
     option_problems,
     use,
 )
-from onethrone.harness.systems.interface import Port, SystemSettings
 from onethrone.harness.systems.thresholds import Count, Threshold
-from onethrone.harness.systems.timeouts import Timeout
+from onethrone.systems import Port, SystemSettings, Timeout
 
 _RESERVED = {
     "heartbeat-interval": use("heartbeat_ms"),

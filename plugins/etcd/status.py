@@ -7,8 +7,8 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.reports import HostTime, StateReport
 from onethrone.plugins.etcd.settings import EtcdSettings
+from onethrone.systems import HostTime, StateReport
 
 VARIABLES = queries.http_get("/debug/vars")
 

@@ -42,17 +42,14 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
-from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.harness.systems.packages.program_cache import version_key
-from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.reports import StateReport
-from onethrone.harness.workloads.interface import Connect
 from onethrone.plugins.etcd.client import EtcdClients
 from onethrone.plugins.etcd.log import LOG, EtcdLog
 from onethrone.plugins.etcd.log_format import EtcdFormat
 from onethrone.plugins.etcd.members import EtcdMembers, MemberIds, join_exits
 from onethrone.plugins.etcd.settings import EtcdSettings
 from onethrone.plugins.etcd.status import VARIABLES, RunningEtcdSettings, Variables
+from onethrone.systems import Connect, OldestRelease, StateReport, releases_of
 
 if TYPE_CHECKING:
     from onethrone.plugins.attach.system import ConfiguredServers, RunningServer

@@ -9,7 +9,7 @@ slows all of them alike.
     metrics            combines the rounds of all runs into `Failover`, which is saved as `failover.json`
     baseline           finds what got worse since an earlier `failover.json`, using a rank test
     measurement        executes the runs that are still missing
-    report             formats `Failover` for the terminal and as an HTML page
+    report, columns    format `Failover` for the terminal and as an HTML page
     command, listing   `onethrone failover`, and its row in `onethrone serve`
 
 The rules:

@@ -21,7 +21,7 @@ from pathlib import PurePath
 from statistics import fmean
 from typing import Literal, NamedTuple, get_args
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems import notation
 from onethrone.plugins.failover_times.metrics import (
     BaselineComparison,

@@ -35,10 +35,10 @@ from onethrone.harness.plan.settings import with_settings
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs.options import overridden, trust_of, with_consent
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.notation import EnsembleSpec
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.progress import Progress, current
+from onethrone.systems import Ensemble
 
 if TYPE_CHECKING:
     from onethrone.plugins.failover_times.baseline import Baseline

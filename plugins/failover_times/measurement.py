@@ -24,7 +24,7 @@ import msgspec
 
 from onethrone.checker.history import HistoryError
 from onethrone.checker.text.plural import plural
-from onethrone.harness import HarnessError
+from onethrone.errors import HarnessError
 from onethrone.harness.plan import checks, trust
 from onethrone.harness.plan.file import load as load_plan
 from onethrone.harness.plan.hosts import host_spec

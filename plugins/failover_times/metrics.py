@@ -18,7 +18,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.model.results import Valid
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.filesystem.files import with_current_names
 from onethrone.plugins.failover_times.rounds import Outcome, Round

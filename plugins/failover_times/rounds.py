@@ -50,9 +50,9 @@ from onethrone.harness.report.chart.connectivity import table_of
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
-from onethrone.harness.systems.interface import Profile
 from onethrone.nemesis.fault_types.members import ReplaceMember
 from onethrone.nemesis.schedule import Schedule
+from onethrone.systems import Profile
 
 QUIET_NS = 1_000_000_000
 """The period before a fault in which the normal gap between writes is measured."""

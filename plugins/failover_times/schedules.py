@@ -20,7 +20,7 @@ from itertools import chain
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import MAX_WORKERS, WorkloadPlan
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of

@@ -26,7 +26,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.interface import Condition, Program, ServerSpec
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.systems.packages.program_cache import ProgramTree

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 
 from onethrone.extension import NO_PARTS, Parts
-from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.packages.source import FetchedProgram, FetchRequest, ProgramSource
 from onethrone.plugins.images import sources
 from onethrone.plugins.images.plan import ImagesPart
+from onethrone.systems import Program
 
 
 class ImageFetcher(ProgramSource):

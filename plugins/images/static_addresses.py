@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.hosts.provision.lab import NETWORK
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE
 from onethrone.harness.systems.sandbox import HostShell

@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from onethrone.extension import PluginError
-from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages.program_cache import HostPlatform, UnavailableProgram
 from onethrone.harness.systems.programs import fetched
 from onethrone.harness.util.filesystem import user_dirs
+from onethrone.systems import Program
 
 Name = Literal["docker-compose", "skopeo", "umoci", "crun"]
 

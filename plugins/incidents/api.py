@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from onethrone.api import Run, as_library
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.keywords import check_keywords
 from onethrone.harness.plan.options import StrPath
 from onethrone.plugins.incidents.importer import run as importer

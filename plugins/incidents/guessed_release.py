@@ -9,9 +9,9 @@ from onethrone.harness.plan.option_steps import OptionSteps, PlanRequest
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Versioned
 from onethrone.harness.systems.packages.program_cache import version_key
 from onethrone.harness.systems.services import unwrapped
+from onethrone.systems import Versioned
 
 
 class IncidentSteps(OptionSteps):

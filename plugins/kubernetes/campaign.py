@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.campaign.planning.extension import (
     CampaignPlanning,
 )

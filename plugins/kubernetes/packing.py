@@ -6,7 +6,7 @@ import contextlib
 import os
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan import left_out
 from onethrone.harness.reproduce.pack.inputs import InputFile, Inputs, PackAdvice, Packing
 from onethrone.harness.util.filesystem import private_files, saved_copies

@@ -11,7 +11,6 @@ from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.rules import PlanRules
 from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.systems import extra_options, registry
-from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.attach.plan import attach_of
 from onethrone.plugins.attach.system import SupportsAttach
@@ -20,6 +19,7 @@ from onethrone.plugins.kubernetes.nemesis.pod_scenarios import default_pod_limit
 from onethrone.plugins.kubernetes.plan.schema import LABELED, kubernetes_of, table_problems
 from onethrone.plugins.kubernetes.systems.in_pods import InPods
 from onethrone.plugins.kubernetes.systems.labeled import CompletedSettings, LabeledSettings
+from onethrone.systems import Ensemble, System
 
 
 class KubernetesPlanRules(PlanRules):

@@ -33,9 +33,9 @@ if TYPE_CHECKING:
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
     from onethrone.harness.runs.series.extension import SeriesRules
-    from onethrone.harness.systems.interface import System
     from onethrone.nemesis.fault_types.interface import FaultType
     from onethrone.nemesis.scenario import ScenarioSet
+    from onethrone.systems import System
 
 
 def _traits() -> TraitsReader:

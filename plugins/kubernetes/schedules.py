@@ -5,11 +5,11 @@ from __future__ import annotations
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.schema import Plan, roles_of
 from onethrone.harness.runs.scheduling.rules import ScheduleExtension, UsualFaults
-from onethrone.harness.systems.interface import System
 from onethrone.nemesis.script import Context
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, PodTraits
 from onethrone.plugins.kubernetes.nemesis.pod_scenarios import POD_SCENARIOS, POD_SLACK, on_pods
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
+from onethrone.systems import System
 
 
 class PodSchedules(ScheduleExtension):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Profile
+from onethrone.errors import UsageError
 from onethrone.plugins.bisect.subject import BisectSubject
 from onethrone.plugins.leases.runs.first_work import NoWorkReported
 from onethrone.plugins.leases.systems.parts import traits_of
+from onethrone.systems import Profile
 
 
 class CandidateLibrary(BisectSubject):

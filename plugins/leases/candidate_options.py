@@ -12,12 +12,12 @@ from onethrone.harness.plan import original_system
 from onethrone.harness.plan.option_steps import OptionSteps
 from onethrone.harness.plan.options import OptionValues
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.leases.systems import file, from_options, stores
 from onethrone.plugins.leases.systems.from_options import CandidateOptions
 from onethrone.plugins.leases.systems.parts import is_lease
+from onethrone.systems import Ensemble
 
 EXAMPLE = Message(Option("store", "kubernetes"), " ", Option("candidate", "./my-operator"))
 KEYWORDS = ("store", "candidate", "lease_time_s", "stores", "pypi", "upload", "probe")

@@ -33,7 +33,6 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import check
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.results.timeline.timeline import InjectedFault
-from onethrone.harness.systems.interface import Profile
 from onethrone.nemesis.faults import CONVERGED
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.failover_times.rounds import FailoverTiming, Round, RoundsReader, to_ms
@@ -42,6 +41,7 @@ from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
 from onethrone.plugins.leases.systems import parts
 from onethrone.plugins.leases.tracker import leaderships_in
+from onethrone.systems import Profile
 
 HARMLESS_LEASES = 0.1
 """A CPU stall below this share of a lease does not spoil a round, since failover times vary by more."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from onethrone.harness.plan.rules import PlanRules
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.systems.interface import System
 from onethrone.plugins.leases.systems.parts import terms_of
+from onethrone.systems import System
 
 
 class LeasePlanRules(PlanRules):

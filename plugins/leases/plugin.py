@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.live_view.status import ElectionStatus
     from onethrone.harness.runs.series.extension import SeriesRules
-    from onethrone.harness.systems.interface import System
     from onethrone.nemesis.scenario import ScenarioSet
+    from onethrone.systems import System
 
 
 def _system_from(path: Path) -> type[System]:
@@ -58,7 +58,7 @@ def _activity() -> type[Activity]:
 
 
 def _op_report() -> object:
-    from onethrone.harness.systems.reports import OpReport
+    from onethrone.systems import OpReport
 
     return OpReport
 

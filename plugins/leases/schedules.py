@@ -11,7 +11,6 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.plan.generated_schedule import allowances_s
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
 from onethrone.harness.runs.scheduling.rules import HostBackends, ScheduleExtension, ScheduleRules
-from onethrone.harness.systems.interface import System
 from onethrone.nemesis import dns_rounds, generator
 from onethrone.nemesis.faults import FAULT_TYPES, backends_of
 from onethrone.nemesis.schedule import Schedule
@@ -22,6 +21,7 @@ from onethrone.plugins.leases.nemesis.generation import lease_context
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles, usual_candidate_faults, usual_store_faults
 from onethrone.plugins.leases.nemesis.view import LEASE_TARGETS, CandidateView
 from onethrone.plugins.leases.systems.parts import candidates_of, lease_time_s, terms_of, traits_of
+from onethrone.systems import System
 
 
 class LeaseSchedules(ScheduleExtension):

@@ -11,15 +11,15 @@ from collections.abc import Iterator, Sequence
 from onethrone.checker.history import Op
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
-from onethrone.harness import HarnessError, UsageError
+from onethrone.errors import HarnessError, UsageError
 from onethrone.harness.runs.outcome import RunOutcome
-from onethrone.harness.systems.interface import Profile
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.runs.first_work import NoWorkReported
 from onethrone.plugins.leases.systems.parts import candidates_of, terms_of
 from onethrone.plugins.system_files.findings import Finding
 from onethrone.plugins.system_files.system_check import smoke_run
+from onethrone.systems import Profile
 
 SPARSE_SHARE = 0.25
 """ACT lines are too sparse if more than this fraction of the lease duration passes between two of them."""

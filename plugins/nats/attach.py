@@ -13,10 +13,10 @@ import msgspec
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import queries
 from onethrone.harness.systems.logs.log_parsing import UnreadableLog, sample_line
-from onethrone.harness.systems.reports import GroupCreated
 from onethrone.plugins.attach.system import WHERE, ConfiguredServers, RunningServer
 from onethrone.plugins.nats.log import META, is_debug_line
 from onethrone.plugins.nats.status import NatsMember, RunningSettings, Varz, raft_nodes
+from onethrone.systems import GroupCreated
 
 MONITORING_PORT = 8222
 STREAMS_MAX = 500

@@ -21,8 +21,8 @@ from typing import Any
 
 from onethrone.harness.workloads.appends import append_by_cas
 from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
-from onethrone.harness.workloads.interface import Connect, OperationFailed, SocketLike
 from onethrone.plugins.nats.session import USER, NatsError, NatsSession, NoResponders
+from onethrone.systems import Connect, OperationFailed, SocketLike
 
 NOT_FOUND = 10037
 """JetStream's error code for a message that is not in the stream."""

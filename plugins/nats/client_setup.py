@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 
 from onethrone.harness.util import masking
-from onethrone.harness.workloads.interface import Connect
 from onethrone.plugins.attach.client_setup import LOGIN_S, LOGINS_MAX, ClientSetup, Login, Servers
 from onethrone.plugins.attach.system import ClientsLockedOut, RunningServer
 from onethrone.plugins.nats import attach, on_host
 from onethrone.plugins.nats.client import NatsClients
 from onethrone.plugins.nats.session import NatsError, NatsSession
+from onethrone.systems import Connect
 
 POD_STREAM_PREFIX = "onethrone"
 """The user's cluster may have a stream S1 of its own, so ours is named onethrone1."""

@@ -5,8 +5,6 @@ import re
 from collections.abc import Iterator, Sequence
 
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.reports import HostTime, Role, StateReport
-from onethrone.harness.workloads.interface import Connect
 from onethrone.plugins.attach.client_setup import Login, Servers
 from onethrone.plugins.attach.system import RunningServer
 from onethrone.plugins.compose.knowledge import LOCKED, Knowledge, log_of, logged_by_each, text_of
@@ -16,6 +14,7 @@ from onethrone.plugins.nats.client import NatsClients
 from onethrone.plugins.nats.client_setup import config_of, logins_in
 from onethrone.plugins.nats.log import META
 from onethrone.plugins.system_files.tables import AssumedTable
+from onethrone.systems import Connect, HostTime, Role, StateReport
 
 
 def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:

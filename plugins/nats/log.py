@@ -36,13 +36,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import Record
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
-from onethrone.harness.systems.reports import (
+from onethrone.systems import (
     GrantedEpoch,
     GroupCreated,
     HostTime,
     ProcessStarted,
+    Record,
     Role,
     ServerReport,
     StateReport,

@@ -21,7 +21,6 @@ import re
 from collections.abc import Iterator
 
 from onethrone.checker.text.vocabulary import RAFT as RAFT_WORDS
-from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom
 from onethrone.harness.systems.logs.log_parsing import (
     LINE_MAX,
     TRACKED_PEERS_MAX,
@@ -29,16 +28,19 @@ from onethrone.harness.systems.logs.log_parsing import (
     failure_kind,
     go_duration_s,
 )
-from onethrone.harness.systems.reports import (
+from onethrone.plugins.nats.log import META, RAFT, NatsReader, node_id
+from onethrone.systems import (
     GroupCreated,
     HostTime,
     ProcessStarted,
     ProcessStopped,
+    Record,
     Role,
+    ServerNames,
     ServerReport,
     StateReport,
+    Symptom,
 )
-from onethrone.plugins.nats.log import META, RAFT, NatsReader, node_id
 
 HANDSHAKE_NS = 10**9
 """A route that closes within this time is ignored: when two servers dial each other, they close the duplicate."""

@@ -18,10 +18,9 @@ from onethrone.harness.systems.extra_options import (
     option_problems,
     use,
 )
-from onethrone.harness.systems.interface import Node, Port, SystemSettings
-from onethrone.harness.systems.timeouts import Timeout
 from onethrone.plugins.nats import release
 from onethrone.plugins.nats.session import SYSTEM_USER, USER
+from onethrone.systems import Node, Port, SystemSettings, Timeout
 
 DATA = "data"
 PING_INTERVAL_S, PING_MAX = 120.0, 2

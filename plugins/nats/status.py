@@ -10,9 +10,9 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.reports import HostTime, StateReport
 from onethrone.plugins.nats.log import META
 from onethrone.plugins.nats.settings import NatsSettings
+from onethrone.systems import HostTime, StateReport
 
 Query = Callable[[str], str]
 """Sends a request to a server's monitoring port, and returns the response."""

@@ -32,7 +32,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING
 
 from onethrone.checker.text.vocabulary import RAFT
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems import extra_options, queries
 from onethrone.harness.systems.interface import (
     UNCACHED,
@@ -50,9 +50,6 @@ from onethrone.harness.systems.interface import (
     Timing,
     run_length_s,
 )
-from onethrone.harness.systems.oldest_releases import OldestRelease
-from onethrone.harness.systems.reports import HostTime, ReportedError, Role, StateReport
-from onethrone.harness.workloads.interface import Connect
 from onethrone.plugins.nats import on_host, release, tap, vote_files
 from onethrone.plugins.nats import session as nats_session
 from onethrone.plugins.nats.client import NatsClients
@@ -62,6 +59,7 @@ from onethrone.plugins.nats.session import SYSTEM_USER, NatsSession
 from onethrone.plugins.nats.settings import DATA, NatsSettings, nats_conf
 from onethrone.plugins.nats.status import RunningSettings
 from onethrone.plugins.pypi import pypi
+from onethrone.systems import Connect, HostTime, OldestRelease, ReportedError, Role, StateReport
 
 if TYPE_CHECKING:
     from onethrone.plugins.attach.system import ConfiguredServers, RunningServer

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from onethrone.harness.systems.reports import GrantedEpoch, StoredState
+from onethrone.systems import GrantedEpoch, StoredState
 
 FOLDER = "jetstream/$SYS/_js_"
 """The folder with one subfolder for each group, relative to the server's data folder."""

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 
 from onethrone.extension import Parts
-from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.packages.source import FetchedProgram, FetchRequest, ProgramSource
 from onethrone.plugins.pypi import pypi
 from onethrone.plugins.pypi.plan import PackagesPart
+from onethrone.systems import Program
 
 
 class PyPISource(ProgramSource):

@@ -34,7 +34,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.packages.program_cache import (
     Contents,
     HostPlatform,

@@ -14,7 +14,7 @@ import json
 from typing import Any
 
 from onethrone.harness.workloads.connections import ClientSession, describe_error
-from onethrone.harness.workloads.interface import Connect, OperationFailed
+from onethrone.systems import Connect, OperationFailed
 
 RESPONSE_BYTES_MAX = 64 << 20
 

@@ -16,7 +16,7 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
-from onethrone.harness.systems.reports import (
+from onethrone.systems import (
     GrantedEpoch,
     HostTime,
     ProcessStarted,

@@ -13,7 +13,7 @@ import pickletools
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from onethrone.harness.systems.reports import GrantedEpoch, StoredState
+from onethrone.systems import GrantedEpoch, StoredState
 
 PATH = "data/journal.meta"
 TERM, VOTE = "currentTerm", "votedForNodeId"

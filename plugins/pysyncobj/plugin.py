@@ -8,7 +8,7 @@ from onethrone.extension import Named
 from onethrone.plugin import Plugin
 
 if TYPE_CHECKING:
-    from onethrone.harness.systems.interface import System
+    from onethrone.systems import System
 
 
 def _system() -> type[System]:

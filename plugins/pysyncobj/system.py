@@ -24,33 +24,33 @@ from msgspec import Meta
 
 from onethrone.checker.model.schema import LookupTimes, Members
 from onethrone.checker.text.vocabulary import RAFT
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems import extra_options, oldest_releases, thresholds
 from onethrone.harness.systems.extra_options import NOT_IN_DEADLINES, SET_BY_RUN, use
-from onethrone.harness.systems.interface import (
+from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
+from onethrone.harness.systems.packages.program_cache import version_key
+from onethrone.plugins.pypi import pypi
+from onethrone.plugins.pysyncobj import journal_meta, release
+from onethrone.plugins.pysyncobj.client import JsonLinesClients, JsonLinesRegisters
+from onethrone.plugins.pysyncobj.events import EVENTS, PySyncObjEvents
+from onethrone.systems import (
     ClientSpec,
     Command,
     Ensemble,
     EventLines,
     GuaranteeSpec,
+    OldestRelease,
     Port,
     Profile,
     ServerPort,
     ServerSpec,
     StateFiles,
     SystemSettings,
+    Threshold,
+    Timeout,
     Timing,
     run_length_s,
 )
-from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
-from onethrone.harness.systems.oldest_releases import OldestRelease
-from onethrone.harness.systems.packages.program_cache import version_key
-from onethrone.harness.systems.thresholds import Threshold
-from onethrone.harness.systems.timeouts import Timeout
-from onethrone.plugins.pypi import pypi
-from onethrone.plugins.pysyncobj import journal_meta, release
-from onethrone.plugins.pysyncobj.client import JsonLinesClients, JsonLinesRegisters
-from onethrone.plugins.pysyncobj.events import EVENTS, PySyncObjEvents
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"
 BOOT_S = 2.0

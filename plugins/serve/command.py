@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
+from onethrone.errors import UsageError
 from onethrone.extension import require_extra
-from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RESULTS, WholeNumber
 from onethrone.harness.util.process import signals
 

@@ -7,7 +7,7 @@
     guarantees, roles, services, membership     other tables and keys of the file
     patterns, log, state, names, events         from log lines and polls to reports
     log_format, heartbeats                      logs from production
-    clients, clients_on_host                    reads and writes
+    clients, clients_on_host, driver_protocol   reads and writes
     commands_on_host, steps_on_host             run the file's commands
     command, scaffold, file_kinds               `onethrone system`
     system_check/, explain, findings            `onethrone system check`

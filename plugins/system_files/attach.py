@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.attach.system import ACCESS_ADVICE, WHERE, ClientsLockedOut, RunningServer

@@ -27,7 +27,9 @@ import msgspec
 
 from onethrone.harness.workloads.connections import ClientSession, describe_error
 from onethrone.harness.workloads.driver_restarts import BACKOFF_S_MAX
-from onethrone.harness.workloads.interface import (
+from onethrone.plugins.system_files.clients_on_host import QUOTED_MAX, READ_ALL_MAX
+from onethrone.plugins.system_files.driver_protocol import NUMBER, excerpt, parse_answer
+from onethrone.systems import (
     BurstLimits,
     ClientError,
     ClientNotStarted,
@@ -36,8 +38,6 @@ from onethrone.harness.workloads.interface import (
     OutcomeUnknown,
     SocketLike,
 )
-from onethrone.plugins.system_files.clients_on_host import QUOTED_MAX, READ_ALL_MAX
-from onethrone.plugins.system_files.driver_protocol import NUMBER, excerpt, parse_answer
 
 _WORD = re.compile(r"""[^\s,;"'\[\]]+""")
 _KEY = re.compile(r"(?!-[0-9])[^0-9]*([0-9]{1,18})")

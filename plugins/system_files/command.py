@@ -16,7 +16,7 @@ import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.text.plural import plural
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.cli.headings import GroupedCommand
 from onethrone.harness.cli.options import (
     JSON,
@@ -41,11 +41,11 @@ from onethrone.harness.runs.options import (
     with_consent,
 )
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Node
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal import progress
 from onethrone.plugins.system_files.file_kinds import all_kinds, kind_of
+from onethrone.systems import Node
 
 if TYPE_CHECKING:
     from onethrone.plugins.system_files.system_check.check import SystemCheck

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
+from onethrone.systems import OperationFailed, OutcomeUnknown
 
 NUMBER = re.compile(r"[0-9]{1,18}")
 

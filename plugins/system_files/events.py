@@ -24,10 +24,10 @@ from itertools import islice, product
 from re import _parser  # type: ignore[attr-defined]
 from typing import Any
 
-from onethrone.harness.systems.interface import EventLines
 from onethrone.nemesis.injector.triggers import LINES_MAX, TEXT_MAX_CHARS, TEXTS_MAX
 from onethrone.plugins.system_files.patterns import Source
 from onethrone.plugins.system_files.tables import Patterns
+from onethrone.systems import EventLines
 
 _EVENTS = {
     "elected": ("leads", ("follows", "no_leader", "steps_down")),

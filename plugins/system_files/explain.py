@@ -14,14 +14,13 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import System
-from onethrone.harness.systems.reports import LogParser
+from onethrone.errors import UsageError
 from onethrone.plugins.system_files.commands_on_host import PREFIX
 from onethrone.plugins.system_files.log import PatternLogParser
 from onethrone.plugins.system_files.patterns import Text
 from onethrone.plugins.system_files.state import ROLE_KEYS
 from onethrone.plugins.system_files.system import TomlSystem
+from onethrone.systems import LogParser, System
 
 _ELECTION_KEY = re.compile(
     r"(^|\.)((is|my|raft|current|ha)_?)?"

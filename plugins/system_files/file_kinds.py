@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from onethrone.checker.history import Op
     from onethrone.harness.plan.options import Options
     from onethrone.harness.runs.outcome import RunOutcome
-    from onethrone.harness.systems.interface import Profile
     from onethrone.plugins.system_files.findings import Finding
+    from onethrone.systems import Profile
 
 _RECEIVER = "onethrone system"
 

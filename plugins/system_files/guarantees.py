@@ -18,11 +18,11 @@ from onethrone.checker.interface import Guarantee, Need
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.schema import LIMITS
 from onethrone.checker.model.units import SECONDS_MAX
-from onethrone.harness.systems.interface import GuaranteeSpec
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.system_files import patterns
 from onethrone.plugins.system_files.tables import SystemFile, declared_s
+from onethrone.systems import GuaranteeSpec
 
 NOT_ENABLED = "the system file does not enable it under [guarantees]"
 """Why a guarantee is not enforced. The system itself may well provide it."""

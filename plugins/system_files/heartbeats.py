@@ -19,7 +19,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from onethrone.harness.systems.logs.log_formats import STORE_KINDS, Record, Report, Symptom
-from onethrone.harness.systems.reports import HostTime, StateReport
+from onethrone.systems import HostTime, StateReport
 
 DEFAULT_INTERVAL_S = 10.0
 """The assumed time between two heartbeats, until the log shows the real one. This is Patroni's default `loop_wait`."""

@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from onethrone.harness.systems.interface import Program
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.images.containers import Container, Volume
 from onethrone.plugins.system_files.commands_on_host import WORKING_DIRECTORY
+from onethrone.systems import Program
 
 
 def image_of(programs: Mapping[str, Program]) -> Program | None:

@@ -32,9 +32,8 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.checker.text.plural import plural
-from onethrone.harness import HostError, UsageError
+from onethrone.errors import HostError, UsageError
 from onethrone.harness.systems import oldest_releases, timeouts
-from onethrone.harness.systems.interface import Port
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.harness.systems.script import Script
 from onethrone.harness.util.filesystem.files import with_current_names
@@ -45,6 +44,7 @@ from onethrone.plugins.system_files import programs
 from onethrone.plugins.system_files.commands_on_host import LIBRARY
 from onethrone.plugins.system_files.placeholders import Value
 from onethrone.plugins.system_files.tables import AssumedTable, SystemFile
+from onethrone.systems import Port
 
 _OLD_VARIABLES = {"ONETHRONE_DECIDERS": "ONETHRONE_COORDINATORS"}
 """The command gets these variables under both names, so that system files of release 0.5 keep working."""

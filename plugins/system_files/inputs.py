@@ -7,16 +7,16 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan import left_out
 from onethrone.harness.plan.system_inputs import InputSources, SettingValues, SystemInputs
 from onethrone.harness.plan.trust import strings_in
-from onethrone.harness.systems.interface import Program
 from onethrone.harness.util.filesystem import provenance, saved_copies
 from onethrone.harness.util.filesystem.saved_copies import copies_of, is_in_run, shown_text
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document
 from onethrone.plugins.system_files import programs, schema, sources
+from onethrone.systems import Program
 
 _CHOSEN = re.compile(r"(store|compose|files)\b.*\.(then|else)\b|(store|compose|files\..*\.from) = .*\{", re.DOTALL)
 """A line KEY = VALUE of a system file in which a condition or a placeholder chooses another file."""

@@ -30,7 +30,11 @@ import msgspec
 from onethrone.checker.facts.uncertainties import SILENT_POLL
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
-from onethrone.harness.systems.reports import (
+from onethrone.plugins.system_files.commands_on_host import POLL_DEADLINE_S, PREFIX, TICKS_S
+from onethrone.plugins.system_files.names import NameIndex
+from onethrone.plugins.system_files.patterns import PatternSet
+from onethrone.plugins.system_files.state import ROLE_KEYS, ProcessStateTracker, Update, Visibility, stored_state
+from onethrone.systems import (
     HostTime,
     ProcessStarted,
     PromotionRefused,
@@ -39,10 +43,6 @@ from onethrone.harness.systems.reports import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.plugins.system_files.commands_on_host import POLL_DEADLINE_S, PREFIX, TICKS_S
-from onethrone.plugins.system_files.names import NameIndex
-from onethrone.plugins.system_files.patterns import PatternSet
-from onethrone.plugins.system_files.state import ROLE_KEYS, ProcessStateTracker, Update, Visibility, stored_state
 
 LOG = "server.log"
 SILENT_S = 10.0

@@ -63,15 +63,6 @@ from onethrone.harness.systems.logs.log_parsing import (
     is_wildcard_address,
     signature_of,
 )
-from onethrone.harness.systems.reports import (
-    GroupCreated,
-    HostTime,
-    ProcessStarted,
-    ProcessStopped,
-    ServerReport,
-    StateReport,
-    UnreadableLine,
-)
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.system_files import catalog, patterns, placeholders, schema
 from onethrone.plugins.system_files.commands_on_host import PREFIX
@@ -81,6 +72,15 @@ from onethrone.plugins.system_files.names import UNNAMED, OwnNames
 from onethrone.plugins.system_files.patterns import Captures, PatternSet
 from onethrone.plugins.system_files.state import NAME_MAX, ROLE_KEYS, Update
 from onethrone.plugins.system_files.tables import Patterns, SystemFile
+from onethrone.systems import (
+    GroupCreated,
+    HostTime,
+    ProcessStarted,
+    ProcessStopped,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
 
 GAP_MAX_S = 60
 """Maximum seconds between the lines of one election."""

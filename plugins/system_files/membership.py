@@ -22,12 +22,11 @@ from dataclasses import dataclass
 from typing import Literal
 
 from onethrone.checker.model.schema import Members
-from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess
 from onethrone.harness.util.formats.toml import Problem, out_of_range
-from onethrone.harness.workloads.interface import OutcomeUnknown
 from onethrone.plugins.system_files.names import NameIndex
 from onethrone.plugins.system_files.placeholders import OF_MEMBER, fill
 from onethrone.plugins.system_files.tables import MembershipTable
+from onethrone.systems import MemberChange, OutcomeUnknown, Reconfiguration, ServerAccess
 
 KEYS = {"add-voter": "add", "add-learner": "add_learner", "promote": "promote", "remove": "remove"}
 """Maps each membership action to the key of its command in `[membership]`."""

@@ -20,9 +20,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Ensemble, Node
+from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_parsing import is_wildcard_address
+from onethrone.systems import Ensemble, Node
 
 FOUND_MAX = 32
 """Maximum number of reported names that are kept for one server: the latest ones."""

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan import original_system, system_inputs
 from onethrone.harness.plan.left_out import MARKER
 from onethrone.harness.reproduce.pack.inputs import InputFile, Inputs, Packing, is_secret_copy

@@ -38,7 +38,7 @@ from jmespath.exceptions import JMESPathError
 from jmespath.functions import Functions
 
 from onethrone.checker.text import synonyms
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_formats import SymptomKind
 from onethrone.harness.util.formats import toml
 

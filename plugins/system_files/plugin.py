@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.system_inputs import SystemInputs
     from onethrone.harness.reproduce.pack.inputs import Packing
-    from onethrone.harness.systems.interface import System
+    from onethrone.systems import System
 
 
 def _command() -> object:

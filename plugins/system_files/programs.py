@@ -18,11 +18,11 @@ import msgspec
 
 from onethrone.harness import Option, UsageError
 from onethrone.harness.systems import programs
-from onethrone.harness.systems.interface import Program
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.system_files import placeholders
+from onethrone.systems import Program
 
 _VERSION = "{version}"
 _WORD = r"[A-Za-z_/][\w./+-]*"

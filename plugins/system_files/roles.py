@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from onethrone.harness.systems.interface import MemberRoles
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.plugins.system_files.tables import AssumedTable, SystemFile, declared_s
+from onethrone.systems import MemberRoles
 
 _EXAMPLES = {
     "witnesses": 'witnesses = ["n3"]',

@@ -7,7 +7,7 @@ import re
 import shlex
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.plugins.system_files import schema, sources
 

@@ -29,7 +29,6 @@ from onethrone.checker.text import synonyms
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.conformance import limit_problems
-from onethrone.harness.systems.interface import EventLines
 from onethrone.harness.util.filesystem import provenance, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem, out_of_range
@@ -48,6 +47,7 @@ from onethrone.plugins.system_files import (
 from onethrone.plugins.system_files.catalog import log_formats, name_of
 from onethrone.plugins.system_files.sources import is_compose_file
 from onethrone.plugins.system_files.tables import ClientsTable, SystemFile
+from onethrone.systems import EventLines
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
 _NOT_ADDED = ("recognize", "decided_by", "standing_leader", "quorum", "sharded", "voter", "restarts_itself")

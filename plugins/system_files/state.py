@@ -32,8 +32,8 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from onethrone.harness.systems.reports import GrantedEpoch, HostTime, StateReport, StoredState
 from onethrone.plugins.system_files.patterns import INTERRUPTED, Captures, PatternSet, Text, parse_epoch
+from onethrone.systems import GrantedEpoch, HostTime, StateReport, StoredState
 
 ROLE_KEYS = ("leads", "follows", "no_leader", "steps_down")
 """The keys whose patterns show a role. If several match one text, the first counts."""

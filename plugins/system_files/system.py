@@ -14,7 +14,7 @@ import msgspec
 
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.text.vocabulary import Vocabulary
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.interface import (
     RUN_S,
@@ -34,13 +34,7 @@ from onethrone.harness.systems.interface import (
     SystemSettings,
     Timing,
 )
-from onethrone.harness.systems.members import Reconfiguration
-from onethrone.harness.systems.programs import releases_of
-from onethrone.harness.systems.services import service
-from onethrone.harness.systems.thresholds import Threshold
-from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.util.filesystem import files
-from onethrone.harness.workloads.interface import RoutedClient
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.plugins.images.container_on_host import DATA_DIR
@@ -73,6 +67,7 @@ from onethrone.plugins.system_files.tables import (
     StoredTable,
     SystemFile,
 )
+from onethrone.systems import Reconfiguration, RoutedClient, Threshold, Timeout, releases_of, service
 
 if TYPE_CHECKING:
     from onethrone.plugins.attach.system import ConfiguredServers, RunningServer

@@ -29,11 +29,10 @@ from onethrone.checker.model.replication import Replication
 from onethrone.checker.model.schema import KnownLimit, LookupTimes
 from onethrone.checker.text.vocabulary import Word
 from onethrone.harness.systems.interface import BOOT_DEADLINE_S, DesignedExit, Port
-from onethrone.harness.systems.oldest_releases import OldestRelease
-from onethrone.harness.systems.thresholds import Threshold
 from onethrone.harness.util.formats import durations
 from onethrone.plugins.system_files import patterns
 from onethrone.plugins.system_files.placeholders import fill
+from onethrone.systems import OldestRelease, Threshold
 
 Texts = tuple[str, ...]
 Patterns = tuple[Any, ...]

@@ -12,13 +12,13 @@ from typing import Any
 
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.logs.log_parsing import UnreadableLog
-from onethrone.harness.systems.reports import StateReport
 from onethrone.node import properties
 from onethrone.node.properties import LONG, ConfigError
 from onethrone.plugins.attach.system import WHERE, ConfiguredServers, RunningServer
 from onethrone.plugins.zookeeper import srvr
 from onethrone.plugins.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
 from onethrone.plugins.zookeeper.release import NOTIFICATION_KEY, SERVER_NAMES, ReleaseSettings
+from onethrone.systems import StateReport
 
 _SERVER = re.compile(
     r"(?P<address>\[[^]]+\]|[^:;|]+):(?P<quorum>\d+):(?P<election>\d+)(?::(?P<role>\w+))?(?:;(?:.*:)?(?P<client>\d+))?"

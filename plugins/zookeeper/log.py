@@ -66,21 +66,21 @@ from functools import lru_cache
 from typing import Any
 
 from onethrone.checker.model.quorums import Quorum
-from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import Record
 from onethrone.harness.systems.logs.log_parsing import ErrorLimiter, sample_line, without_numbers
-from onethrone.harness.systems.reports import (
+from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
+from onethrone.systems import (
+    Ensemble,
     GrantedEpoch,
     HostTime,
     ProcessStarted,
+    Record,
     ReportedError,
     Role,
     ServerReport,
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 
 LOG = "server.log"
 CONTEXT_MAX = 400

@@ -22,8 +22,8 @@ from onethrone.checker.model.quorums import Quorum
 from onethrone.checker.text.vocabulary import ZAB
 from onethrone.harness.systems.logs.log_formats import Record, ServerNames, Symptom, SymptomKind
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, SymptomLimiter, failure_kind, trouble_in
-from onethrone.harness.systems.reports import HostTime, ProcessStarted, Role, ServerReport, StateReport, UnreadableLine
 from onethrone.plugins.zookeeper import log
+from onethrone.systems import HostTime, ProcessStarted, Role, ServerReport, StateReport, UnreadableLine
 
 SID_MAX = 2**31 - 1
 """A port scanner's first bytes are logged as the id of a server, which is then far above this."""

@@ -15,11 +15,10 @@ import time
 
 from onethrone.checker.model.schema import Members
 from onethrone.harness.systems import queries
-from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.members import MemberChange, Reconfiguration, ServerAccess, before_sending
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings, server_line
-from onethrone.harness.workloads.interface import OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
+from onethrone.systems import Ensemble, OutcomeUnknown
 
 CONFIG = {
     "reconfigEnabled": "true",

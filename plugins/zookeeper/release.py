@@ -30,9 +30,9 @@ from onethrone.harness.systems.extra_options import (
     use,
 )
 from onethrone.harness.systems.thresholds import Count, Threshold
-from onethrone.harness.systems.timeouts import Timeout
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.node import properties
+from onethrone.systems import Timeout
 
 JARS = "/usr/share/java"
 DEBIAN = tuple(

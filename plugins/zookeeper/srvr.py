@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from onethrone.harness.systems.reports import HostTime, Role, StateReport
+from onethrone.systems import HostTime, Role, StateReport
 
 WORD = "srvr"
 

@@ -14,24 +14,8 @@ import msgspec
 from onethrone.checker.model.schema import LookupTimes
 from onethrone.checker.text.vocabulary import ZAB
 from onethrone.harness.systems import extra_options, queries
-from onethrone.harness.systems.interface import (
-    Command,
-    Ensemble,
-    EventLines,
-    Features,
-    GuaranteeSpec,
-    Inspection,
-    Profile,
-    Program,
-    ServerSpec,
-    Timing,
-    run_length_s,
-)
-from onethrone.harness.systems.oldest_releases import OldestRelease
-from onethrone.harness.systems.reports import StateReport
 from onethrone.harness.systems.zookeeper_protocol import epoch_files
 from onethrone.harness.systems.zookeeper_protocol.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
-from onethrone.harness.workloads.interface import Connect
 from onethrone.plugins.zookeeper import members, srvr, txn_log
 from onethrone.plugins.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.plugins.zookeeper.log_format import ZooKeeperFormat
@@ -44,6 +28,22 @@ from onethrone.plugins.zookeeper.release import (
     InvalidRelease,
     ReleaseSettings,
     release,
+)
+from onethrone.systems import (
+    Command,
+    Connect,
+    Ensemble,
+    EventLines,
+    Features,
+    GuaranteeSpec,
+    Inspection,
+    OldestRelease,
+    Profile,
+    Program,
+    ServerSpec,
+    StateReport,
+    Timing,
+    run_length_s,
 )
 
 if TYPE_CHECKING:

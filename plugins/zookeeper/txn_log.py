@@ -32,7 +32,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from onethrone.harness.systems.reports import ReportedError
+from onethrone.systems import ReportedError
 
 FOLDER = "data/version-2"
 FILE_MAX_BYTES = 64 << 20

@@ -18,10 +18,9 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, hosts_of_services
-from onethrone.harness.systems.interface import Ensemble, Profile, Program, ServerSpec, Startup, System
 from onethrone.harness.systems.services import WithMoreServices, host_of, service
 from onethrone.harness.util import masking
 from onethrone.plugins.applications import application_on_host
@@ -29,6 +28,7 @@ from onethrone.plugins.applications.plan.schema import CLIENT_HOST, VARIABLE, Ap
 from onethrone.plugins.applications.spec_part import as_application
 from onethrone.plugins.system_files import commands_on_host
 from onethrone.plugins.system_files.placeholders import fill
+from onethrone.systems import Ensemble, Profile, Program, ServerSpec, Startup, System
 
 USER = "nobody"
 CONFIGURATION = "commands.json"

@@ -7,14 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from onethrone.checker.model.schema import RunOp
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, roles_of
 from onethrone.harness.runs.activity import Activity, ActivityContext, ActivityPreview
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.programs import HIDDEN
-from onethrone.harness.systems.interface import System
-from onethrone.harness.workloads.interface import ClientNotStarted, SocketLike
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.workers import UnusableClients
 from onethrone.plugins.applications import application_on_host
@@ -26,6 +24,7 @@ from onethrone.plugins.applications.plan.hosts import hosts_of_applications, wit
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
 from onethrone.plugins.applications.runs.program_client import ProgramClient
 from onethrone.plugins.applications.runs.traffic import ApplicationClient, ApplicationTraffic, first_values
+from onethrone.systems import ClientNotStarted, SocketLike, System
 
 COPY_MARGIN_S = 5.0
 """Seconds that the command which runs a second copy of a client program gets for its own start and exit."""

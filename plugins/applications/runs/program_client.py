@@ -21,10 +21,10 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from onethrone.checker.text.plural import plural
-from onethrone.harness import ConnectionRefused
+from onethrone.errors import ConnectionRefused
 from onethrone.harness.workloads.connections import describe_error, disconnect, remaining_s
-from onethrone.harness.workloads.interface import ClientError, OperationFailed, OutcomeUnknown, SocketLike
 from onethrone.plugins.system_files import driver_protocol
+from onethrone.systems import ClientError, OperationFailed, OutcomeUnknown, SocketLike
 
 RESPONSE_BYTES_MAX = 64 << 20
 FINAL_ANSWER_S = 10.0

@@ -24,11 +24,11 @@ from typing import Protocol
 
 from onethrone.checker.text.plural import plural
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.workloads.interface import ClientError, ClientNotStarted, OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.operations import ClientOperations, describe_outcomes, outcome_of, ranges
 from onethrone.harness.workloads.workers import Turns, UnusableClients
 from onethrone.plugins.applications.checker.ops import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE
 from onethrone.plugins.applications.checker.requests import NOT_SENT
+from onethrone.systems import ClientError, ClientNotStarted, OperationFailed, OutcomeUnknown
 
 LOG = logging.getLogger("onethrone.application")
 

@@ -18,7 +18,6 @@ from functools import lru_cache
 from zoneinfo import ZoneInfo
 
 from onethrone.harness import Option, UsageError
-from onethrone.harness.systems.logs.log_formats import Timestamp
 from onethrone.harness.systems.logs.log_timestamps import (
     DAY_NS,
     MINUTE_NS,
@@ -27,6 +26,7 @@ from onethrone.harness.systems.logs.log_timestamps import (
     to_datetime,
     with_year,
 )
+from onethrone.systems import Timestamp
 
 YEAR_MIN, YEAR_MAX = 1990, 2200
 """A time outside these years is from a clock that was never set, or from a damaged line."""

@@ -47,13 +47,12 @@ from onethrone.checker.history import History, ordered, read
 from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan import file
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.plan.written_schedule import GUESS_NAME
 from onethrone.harness.systems import oldest_releases, registry
-from onethrone.harness.systems.interface import Ensemble
 from onethrone.harness.systems.logs.log_parsing import failure_kind, printable, shorten
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats import durations
@@ -62,6 +61,7 @@ from onethrone.plugins.incidents.analysis.summary_file import Incident, LeaderGa
 from onethrone.plugins.incidents.imported import imported_of
 from onethrone.plugins.incidents.log_formats import CLOSED_KINDS, HINT_KINDS, STORES
 from onethrone.plugins.incidents.report.wording import QUOTE_MAX
+from onethrone.systems import Ensemble
 
 FAULTS_MAX = 12
 EVENTS_MAX = 200_000

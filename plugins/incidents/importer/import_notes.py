@@ -9,13 +9,13 @@ from typing import Literal
 
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.logs.log_timestamps import ZONE_STEP_NS
 from onethrone.plugins.incidents.imported import Imported, ImportedFile
 from onethrone.plugins.incidents.importer.dates import Calendar
 from onethrone.plugins.incidents.importer.parts import UNDATED, UNDERSTOOD, FileFacts, LogPart, LogSplitter
 from onethrone.plugins.incidents.importer.servers import IncidentCluster
 from onethrone.plugins.incidents.importer.sources import SkippedFile
+from onethrone.systems import LogFormat
 
 UNRECOGNIZED = "of no known system"
 _ADDRESS = re.compile(r"\d{1,3}(?:\.\d{1,3}){3}")

@@ -24,10 +24,10 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from onethrone.harness.systems.logs.log_envelopes import Envelope, source_of_path, unwrap
-from onethrone.harness.systems.logs.log_formats import Record, Timestamp
 from onethrone.harness.systems.logs.log_layout import is_continuation, text_field
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS, combined, read_time
 from onethrone.plugins.incidents.importer.log_text import LINE_CHARS_MAX, Line
+from onethrone.systems import Record, Timestamp
 
 WRITERS_MAX = 1000
 """Maximum number of writers in one file whose last record is remembered."""

@@ -40,7 +40,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from onethrone.checker.model.schema import LABEL_MAX, State
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_formats import (
     SEEN_AT_WORK,
     SEEN_S,
@@ -59,7 +59,12 @@ from onethrone.harness.systems.logs.log_parsing import (
     without_numbers,
 )
 from onethrone.harness.systems.logs.log_timestamps import SECOND_NS, ZONE_STEP_NS, to_datetime
-from onethrone.harness.systems.reports import (
+from onethrone.plugins.incidents.importer.dates import DISORDER_NS, Calendar
+from onethrone.plugins.incidents.importer.signs_of_life import SignsOfLife
+from onethrone.plugins.incidents.importer.source_file import SourceFile
+from onethrone.plugins.incidents.importer.sources import SourceLog
+from onethrone.plugins.incidents.log_formats import PRIMARY_KINDS, REASON_KINDS
+from onethrone.systems import (
     GroupCreated,
     HostTime,
     ProcessStarted,
@@ -69,11 +74,6 @@ from onethrone.harness.systems.reports import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.plugins.incidents.importer.dates import DISORDER_NS, Calendar
-from onethrone.plugins.incidents.importer.signs_of_life import SignsOfLife
-from onethrone.plugins.incidents.importer.source_file import SourceFile
-from onethrone.plugins.incidents.importer.sources import SourceLog
-from onethrone.plugins.incidents.log_formats import PRIMARY_KINDS, REASON_KINDS
 
 SELF = "this server"
 """What a reader calls a server whose lines do not name it."""

@@ -20,7 +20,6 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.logs.log_formats import LogFormat
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS
 from onethrone.harness.util.process import signals
 from onethrone.harness.util.terminal.progress import working
@@ -33,6 +32,7 @@ from onethrone.plugins.incidents.importer.history import PlacedPart, Span
 from onethrone.plugins.incidents.importer.parts import LogSplitter
 from onethrone.plugins.incidents.importer.servers import IncidentCluster
 from onethrone.plugins.incidents.importer.sources import SourceLog, Sources, open_sources
+from onethrone.systems import LogFormat
 
 LENGTH_MAX_NS = 10 * 365 * DAY_NS
 PEEKED_LINES = 20_000

@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.checker.model.schema import RESERVED_NAMES
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_parsing import is_wildcard_address
 from onethrone.plugins.incidents.importer.dates import DISORDER_NS
 from onethrone.plugins.incidents.importer.parts import LogPart, PendingOp

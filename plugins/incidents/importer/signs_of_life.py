@@ -19,8 +19,8 @@ import re
 from collections import deque
 
 from onethrone.harness.systems.logs.log_timestamps import SECOND_NS
-from onethrone.harness.systems.reports import StateReport
 from onethrone.plugins.incidents.log_formats import QUIET_NS
+from onethrone.systems import StateReport
 
 RECENT_NS = 60 * SECOND_NS
 """Maximum time that a server takes to start, or to give up the lead."""

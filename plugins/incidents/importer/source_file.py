@@ -15,12 +15,12 @@ from typing import IO, Any
 
 import msgspec
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_envelopes import parse_record
-from onethrone.harness.systems.logs.log_formats import Record, Timestamp
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS
 from onethrone.plugins.incidents.importer.log_stream import ReadStats, RecordStream, entries
 from onethrone.plugins.incidents.importer.log_text import ExpansionBudget, Line, NotALog, add_note, lines_of
+from onethrone.systems import Record, Timestamp
 
 SAMPLE_LINES = 2000
 """Number of lines at the start of a file from which we learn its direction."""

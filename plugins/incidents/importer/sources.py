@@ -27,7 +27,7 @@ from itertools import count, islice, pairwise
 from pathlib import PurePath
 from typing import IO
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_timestamps import DAY_NS
 from onethrone.plugins.incidents.importer.log_text import CHUNK_BYTES, ExpansionBudget, NotALog
 from onethrone.plugins.incidents.importer.source_file import SourceFile, Spool, reason_of

@@ -15,7 +15,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.hosts.provision.images import BUILD_DEADLINE_S, PACKAGES, TOOL, Recipe
 from onethrone.harness.hosts.provision.linux import PATH
 from onethrone.harness.util.process.user_namespace import as_root

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, Object
 from onethrone.plugins.kubernetes.cluster.pods import Pod, is_live
 from onethrone.plugins.kubernetes.plan.schema import API_SERVER, KubernetesPlan

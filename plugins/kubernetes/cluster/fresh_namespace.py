@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.kubernetes.cluster import manifests, pods, preflight, secret_values, startup
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, KubectlFailed, Object

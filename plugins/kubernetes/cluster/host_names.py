@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.kubernetes.cluster import install, pods, secret_values, startup, traits

@@ -25,7 +25,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.hosts.injector_archive import injector_archive
 from onethrone.harness.hosts.provision.lab_files import generate_keys
 from onethrone.harness.plan.schema import Plan

@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.kubernetes.cluster import (

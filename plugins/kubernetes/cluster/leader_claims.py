@@ -16,7 +16,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from onethrone.harness.systems.reports import HostTime, StateReport
+from onethrone.systems import HostTime, StateReport
 
 INHERITED_S = 10.0
 """The longest time that a restarted leader gets to remove an inherited label, before the label is believed."""

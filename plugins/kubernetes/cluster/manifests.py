@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.util.secret_detection import map_strings
 from onethrone.plugins.kubernetes.cluster.kubectl import DEADLINE_S, Kubectl, KubectlFailed, Object
 from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.plugins.kubernetes.cluster import manifests, own_pods, secret_values
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, KubectlFailed, Object
 from onethrone.plugins.kubernetes.plan.schema import KubernetesPlan

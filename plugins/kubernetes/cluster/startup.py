@@ -6,7 +6,7 @@ import contextlib
 import time
 from collections.abc import Collection, Iterator, Sequence
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.plugins.kubernetes.cluster import pods, secret_values
 from onethrone.plugins.kubernetes.cluster.kubectl import Kubectl, KubectlFailed, Object

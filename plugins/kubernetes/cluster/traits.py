@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.schema import Plan
 from onethrone.plugins.kubernetes.cluster.kubectl import Object
 from onethrone.plugins.kubernetes.cluster.pods import Pod, containers_of

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from onethrone.checker.model.schema import RunOp
-from onethrone.harness import HostError
+from onethrone.errors import HostError
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.plan.schema import Plan

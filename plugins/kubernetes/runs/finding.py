@@ -9,13 +9,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
 
-from onethrone.harness import ConnectionRefused, UsageError
+from onethrone.errors import ConnectionRefused, UsageError
 from onethrone.harness.plan.schema import Plan, plugins_of, system_of
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.platform import PlacedSystem
-from onethrone.harness.systems.interface import ClientSpec, Profile, ServerSpec, System
 from onethrone.harness.systems.services import unwrapped
-from onethrone.harness.workloads.interface import SocketLike
 from onethrone.plugins.attach.client_setup import prepare_clients
 from onethrone.plugins.attach.configuration import FoundCluster, read_cluster, resolve_on
 from onethrone.plugins.attach.finding import find_by, find_servers, with_scripts
@@ -30,6 +28,7 @@ from onethrone.plugins.kubernetes.runs import leader_watch
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
 from onethrone.plugins.kubernetes.systems.extra_services import with_offered_services
 from onethrone.plugins.kubernetes.systems.in_pods import InPods, reworded
+from onethrone.systems import ClientSpec, Profile, ServerSpec, SocketLike, System
 
 FORMING_S, SETTLING_S, RETRY_PAUSE_S = 60.0, 5.0, 2.0
 """How long `find_system` tries on pods that were just installed, and on others. Running pods may lack a leader."""

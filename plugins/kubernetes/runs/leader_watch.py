@@ -17,7 +17,6 @@ from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.plan.schema import Plan, own_settings
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.servers.intake import Intake
-from onethrone.harness.systems.reports import StateReport
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.kubernetes.cluster.hosts import PodHosts
 from onethrone.plugins.kubernetes.cluster.kubectl import Object
@@ -25,6 +24,7 @@ from onethrone.plugins.kubernetes.cluster.leader_claims import LeaderClaims
 from onethrone.plugins.kubernetes.cluster.pods import Pod
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.systems.labeled import LabeledSettings
+from onethrone.systems import StateReport
 
 FIRST_LEADER_S = 60.0
 """How long to wait for the first leader once the members run, unless the plan has a start timeout."""

@@ -11,7 +11,6 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.platform import PlacedSystem, Platform, PlatformPreview
-from onethrone.harness.systems.interface import System
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.kubernetes.cluster import install
 from onethrone.plugins.kubernetes.cluster.consent import check_cluster
@@ -19,6 +18,7 @@ from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods, open_pods
 from onethrone.plugins.kubernetes.runs.deployment import PodDeployment
 from onethrone.plugins.kubernetes.runs.finding import PodSystem, find_system
+from onethrone.systems import System
 
 
 class KubernetesPlatform(Platform):

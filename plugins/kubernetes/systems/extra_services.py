@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from onethrone.extension import offered, offers_to
 from onethrone.harness.plan.schema import Plan, plugins_of
-from onethrone.harness.systems.interface import Ensemble, System
+from onethrone.systems import Ensemble, System
 
 PodNames = Callable[[], Mapping[str, str]]
 """Asks the cluster for the DNS name of each host that has one."""

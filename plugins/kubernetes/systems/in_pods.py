@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import msgspec
 
-from onethrone.harness import UsageError
-from onethrone.harness.systems.interface import Ensemble, Profile, ServerSpec, Startup, System
+from onethrone.errors import UsageError
 from onethrone.harness.systems.services import WithMoreServices, service
 from onethrone.plugins.attach.spec_part import poller_of, with_poller
 from onethrone.plugins.attach.system import WHERE
+from onethrone.systems import Ensemble, Profile, ServerSpec, Startup, System
 
 CLUSTER_DNS_TTL_S = 30.0
 """How long CoreDNS caches an answer in the configuration that kubeadm and most providers install."""

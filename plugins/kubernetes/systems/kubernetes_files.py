@@ -14,7 +14,7 @@ import zlib
 from itertools import islice
 from pathlib import Path
 
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 
 HEAD_BYTES = 1 << 20
 """Maximum number of bytes that are read from a file, after decompression."""

@@ -15,18 +15,18 @@ from onethrone.checker import catalog
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.text.vocabulary import Vocabulary
-from onethrone.harness.systems.interface import (
+from onethrone.plugins.attach.system import LOG, ConfiguredServers, RunningServer
+from onethrone.plugins.kubernetes.plan.schema import LABELED
+from onethrone.systems import (
     Command,
     Ensemble,
     GuaranteeSpec,
     Profile,
+    ServerReport,
     ServerSpec,
     SystemSettings,
     Timing,
 )
-from onethrone.harness.systems.reports import ServerReport
-from onethrone.plugins.attach.system import LOG, ConfiguredServers, RunningServer
-from onethrone.plugins.kubernetes.plan.schema import LABELED
 
 DEFAULT_DETECT_S = 30.0
 """The default of Patroni's `ttl` and of Sentinel's `down-after-milliseconds`. Most other systems are faster."""

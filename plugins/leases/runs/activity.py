@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness import Text
 from onethrone.harness.runs.activity import Activity
-from onethrone.harness.systems.interface import System
 from onethrone.plugins.leases.checker.failover import describe_unenforced
 from onethrone.plugins.leases.runs.rules import LeaseRules
 from onethrone.plugins.leases.systems.parts import terms_of
+from onethrone.systems import System
 
 
 class LeaseActivity(Activity):

@@ -19,10 +19,10 @@ from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import NoContenderLed
 from onethrone.harness.runs.servers.boot_timeout import more_time_advice
-from onethrone.harness.systems.interface import Profile
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 from onethrone.plugins.leases.systems.parts import candidates_of, terms_of, traits_of
+from onethrone.systems import Profile
 
 EXITS_MAX = 3
 """The wait ends when every candidate has exited this many times."""

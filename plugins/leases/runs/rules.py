@@ -16,7 +16,6 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.elections.interface import RunWatch
-from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
@@ -26,6 +25,7 @@ from onethrone.plugins.leases.runs.first_work import await_first_work
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor, LeaseStatus
 from onethrone.plugins.leases.runs.run_op import with_lease
 from onethrone.plugins.leases.systems.parts import candidates_of
+from onethrone.systems import Ensemble, System
 
 CATCH_UP_S = 10.0
 """Seconds that the hosts get to send their latest work reports."""

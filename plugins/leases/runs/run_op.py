@@ -8,9 +8,9 @@ import msgspec
 
 from onethrone.harness.plan import latency, speedup
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.systems.interface import Ensemble, Profile
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.systems.parts import candidates_of, terms_of, traits_of
+from onethrone.systems import Ensemble, Profile
 
 
 def with_lease(value: dict[str, Any], plan: Plan, profile: Profile, ensemble: Ensemble) -> dict[str, Any]:

@@ -12,13 +12,13 @@ from functools import partial
 from pathlib import Path
 
 from onethrone.extension import Parts
-from onethrone.harness.systems.interface import Command, Node, ServerSpec
 from onethrone.nemesis.injector.deadlines import DEFAULT_STOP_S
 from onethrone.plugins.images.containers import Container
 from onethrone.plugins.leases.systems import candidate_on_host, work_reports, work_reports_on_host
 from onethrone.plugins.leases.systems.parts import Heartbeat
 from onethrone.plugins.system_files import commands_on_host, images
 from onethrone.plugins.system_files.log import LOG
+from onethrone.systems import Command, Node, ServerSpec
 
 CONFIGURATION = "commands.json"
 _PROGRAMS = (candidate_on_host, work_reports_on_host, commands_on_host)

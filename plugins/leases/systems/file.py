@@ -28,7 +28,6 @@ from msgspec import Meta
 from onethrone.checker import catalog
 from onethrone.checker.model.schema import LookupTimes
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Port
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, out_of_range
@@ -37,6 +36,7 @@ from onethrone.plugins.leases.systems import stores, work_reports
 from onethrone.plugins.leases.systems.parts import is_lease
 from onethrone.plugins.system_files import commands_on_host, images, placeholders, programs, schema, sources
 from onethrone.plugins.system_files.tables import Patterns, PeersTable, Texts, declared_s
+from onethrone.systems import Port
 
 NO_STORE = stores.NONE
 CANDIDATES = 3

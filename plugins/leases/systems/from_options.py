@@ -27,12 +27,12 @@ import tomli_w
 
 from onethrone.harness import Option, UsageError
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.util.formats.toml import Document
 from onethrone.plugins.images import reference
 from onethrone.plugins.leases.systems import file, stores
 from onethrone.plugins.system_files.programs import pypi_programs
 from onethrone.plugins.system_files.required_files import RequiredFiles, split_scripts_and_uploads
+from onethrone.systems import Ensemble, Node
 
 Result = TypeVar("Result")
 

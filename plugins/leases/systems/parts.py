@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.interface import Profile, ServerSpec
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
+from onethrone.systems import Profile, ServerSpec
 
 
 @dataclass(frozen=True, kw_only=True)

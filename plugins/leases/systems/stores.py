@@ -41,13 +41,13 @@ import msgspec
 from onethrone.extension import offered, offers_to
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import notation, registry
-from onethrone.harness.systems.interface import Ensemble, Node, ServerPort, System, SystemSettings
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.system_files import schema
 from onethrone.plugins.system_files.commands_on_host import WORKING_DIRECTORY
 from onethrone.plugins.system_files.placeholders import fill
 from onethrone.plugins.system_files.system import TomlSystem
 from onethrone.plugins.system_files.tables import AsStoreTable
+from onethrone.systems import Ensemble, Node, ServerPort, System, SystemSettings
 
 NONE = "none"
 FILES = Path(__file__).with_name("store_files")

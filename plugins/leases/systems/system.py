@@ -41,7 +41,6 @@ from onethrone.harness.systems.interface import (
     Timing,
     longest_lookups,
 )
-from onethrone.harness.systems.programs import releases_of
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE, LeaseTerms
@@ -61,6 +60,7 @@ from onethrone.plugins.system_files.system import (
     settings_class,
     with_settings,
 )
+from onethrone.systems import releases_of
 
 FIRST_WORK_S, FIRST_PROBED_WORK_S = 30.0, 90.0
 """The defaults of `boot_s`. A candidate with a probe is usually a database, which first initializes its data."""

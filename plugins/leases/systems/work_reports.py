@@ -25,11 +25,11 @@ import re2  # type: ignore[import-untyped]
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.logs import log_layout
 from onethrone.harness.systems.logs.log_parsing import LINE_MAX, ErrorLimiter, signature_of
-from onethrone.harness.systems.reports import HostTime, OpReport, ProcessStarted, ServerReport, UnreadableLine
 from onethrone.plugins.leases.systems.work_reports_on_host import NOT_ALONE, strip_escapes
 from onethrone.plugins.system_files import patterns
 from onethrone.plugins.system_files.commands_on_host import PREFIX
 from onethrone.plugins.system_files.log import LOG, WHEN_READ
+from onethrone.systems import HostTime, OpReport, ProcessStarted, ServerReport, UnreadableLine
 
 HOW_TO_FLUSH = (
     "Flush the output after each line: print(..., flush=True), fflush(stdout), or Flush() on a buffered writer. Do "

@@ -13,14 +13,13 @@ import msgspec
 from onethrone.checker import history
 from onethrone.checker.history.reader import open_file
 from onethrone.checker.text.plural import plural
-from onethrone.harness import UsageError
+from onethrone.errors import UsageError
 from onethrone.harness.plan.options import START_S
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.results import log_index
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.servers.boot_timeout import declared_s, more_time_advice
-from onethrone.harness.systems.interface import Node, System
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, IncompleteLog
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.process import exit_codes
@@ -30,6 +29,7 @@ from onethrone.plugins.system_files.file_kinds import kind_of
 from onethrone.plugins.system_files.findings import Finding, format_findings
 from onethrone.plugins.system_files.system_check import smoke_run
 from onethrone.plugins.system_files.system_check.logs import ExplainedLine, LogCheck, Logs
+from onethrone.systems import Node, System
 
 LOG_BYTES_MAX = 1 << 30
 LINE_BYTES_MAX = 1 << 20

@@ -16,20 +16,20 @@ import msgspec
 
 from onethrone.checker.text.plural import plural
 from onethrone.harness import describe_unexpected
-from onethrone.harness.systems.interface import System
-from onethrone.harness.systems.reports import (
+from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.injector.triggers import EventMatcher
+from onethrone.plugins.system_files import explain
+from onethrone.plugins.system_files.findings import QUOTE_MAX, Finding, Level, shorten
+from onethrone.systems import (
     GrantedEpoch,
     PromotionRefused,
     ReportedError,
     ServerReport,
     StateReport,
     StoredState,
+    System,
     UnreadableLine,
 )
-from onethrone.nemesis.formatting import join_names
-from onethrone.nemesis.injector.triggers import EventMatcher
-from onethrone.plugins.system_files import explain
-from onethrone.plugins.system_files.findings import QUOTE_MAX, Finding, Level, shorten
 
 KEPT_MAX = 2000
 """Maximum number of lines of one log that are kept with their meaning. All lines are parsed."""

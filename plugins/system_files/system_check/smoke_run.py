@@ -30,7 +30,6 @@ from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.runs.scheduling.run_schedule import generate
 from onethrone.harness.runs.servers.boot_timeout import declared_s
-from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.util.filesystem.files import temporary_folder
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import CONVERGED, FaultSpec, backends_of
@@ -38,6 +37,7 @@ from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.system_files.file_kinds import kind_of
 from onethrone.plugins.system_files.findings import Finding, Level
+from onethrone.systems import Profile, System
 
 KILL, PARTITION, STEP_DOWN = "f1", "f2", "f3"
 """The ids of the faults."""
