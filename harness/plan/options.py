@@ -45,7 +45,6 @@ NO_WORKLOAD, DEFAULT_WORKLOAD = "none", "default"
 UpToADay = Annotated[float, Meta(gt=0, le=DAY_S)]
 Seed = Annotated[int, Meta(ge=0, le=SEED_MAX)]
 MaxDown = Annotated[int, Meta(ge=1, le=99)]
-Probability = Annotated[float, Meta(ge=0, le=1)]
 Repeat = Literal["conditions", "times"]
 HealAfter = Annotated[float, Meta(ge=1, le=DAY_S)]
 Latency = Annotated[float, Meta(ge=0.001, le=60)]

@@ -188,10 +188,6 @@ class ClusterMonitor:
         with self.lock:
             return self._leaders.leader()
 
-    def leader_under_test(self) -> str | None:
-        """Returns the contender that leads now or, if only servers compete, their leader. None if nobody leads."""
-        return self.leader()
-
     def read(self, question: Callable[[Leaders], _Answer]) -> _Answer:
         """Calls `question` with the leader tracker while holding the lock, and returns its result."""
         with self.lock:

@@ -71,7 +71,6 @@ class Dns(OnServers):
     style = "poor"
     request = {"do": "dns"}
     simulation = "DnsFault"
-    starts_on_host = False
     needs_own_server = "Onethrone does not control the DNS resolver of an attached server"
 
     def check_params(self, fault: FaultSpec) -> None:

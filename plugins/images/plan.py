@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.harness.plan.keys import HasParts, PlanPart
+from onethrone.harness.plan.keys import PlanPart
 
 
 class ImagesPart(PlanPart, frozen=True):
@@ -10,8 +10,3 @@ class ImagesPart(PlanPart, frozen=True):
 
     images: tuple[str, ...] = ()
     """Pinned container images, as `NAME:TAG@sha256:HASH`. A run records them, so that a rerun uses the same images."""
-
-
-def images_of(plan: HasParts) -> tuple[str, ...]:
-    """Returns the images that a plan pins."""
-    return (plan.parts.get(ImagesPart) or ImagesPart()).images

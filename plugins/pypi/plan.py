@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.harness.plan.keys import HasParts, PlanPart
+from onethrone.harness.plan.keys import PlanPart
 from onethrone.plugins.pypi.pypi import Resolution
 
 
@@ -12,8 +12,3 @@ class PackagesPart(PlanPart, frozen=True):
     packages: tuple[Resolution, ...] = ()
     """The releases that a run installed from PyPI, including dependencies. A run records them, so that a rerun that
     requests the same packages gets the same releases."""
-
-
-def packages_of(plan: HasParts) -> tuple[Resolution, ...]:
-    """Returns the releases that a plan pins."""
-    return (plan.parts.get(PackagesPart) or PackagesPart()).packages

@@ -31,10 +31,6 @@ class PyPISource(ProgramSource):
         """Returns the project's versions."""
         return pypi.list_releases(program.origin.partition("[")[0])
 
-    def why_unsafe(self, program: Program) -> str:
-        """Warns about source distributions."""
-        return f"pip may run the build scripts of {program.origin} and its dependencies on this machine"
-
     def version_in(self, tree: ProgramTree, program: Program) -> str:
         """Returns the version of the program's own project in the shared tree."""
         return pypi.version_in(tree, program.origin)

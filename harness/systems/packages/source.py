@@ -80,10 +80,6 @@ class ProgramSource(ABC):
         """Returns what a dry run says that a host receives."""
         return f"{program.name} from the {self.title} package {program.origin} {program.version}".strip()
 
-    def why_unsafe(self, program: Program) -> str | None:
-        """Returns what fetching may execute on this machine, for a user who is asked to trust a run, or None."""
-        return None
-
     def version_in(self, tree: ProgramTree, program: Program) -> str:
         """Returns the version that was fetched, for the history."""
         return tree.version or program.version

@@ -66,10 +66,6 @@ class LeaseMonitor(ClusterMonitor):
         """When the latest work report arrived, in nanoseconds since the start of the run."""
         return self._working.last_work_ns
 
-    def leader_under_test(self) -> str | None:
-        """Returns the working candidate whose leadership began last, or None."""
-        return next(iter(self.working()), None)
-
     def set_paused(self, fault: str, servers: Collection[str]) -> None:
         """Also remembers the pause, so that a candidate that resumes does not seem to have won the lease."""
         with self.lock:
