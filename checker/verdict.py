@@ -39,7 +39,7 @@ from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.history.custom import note_text
 from onethrone.checker.interface import Guarantee
 from onethrone.checker.loading import load, tabulate
-from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.model.election_kinds import ElectionKind
 from onethrone.checker.model.gap_record import GapRecord
 from onethrone.checker.model.ledger import WriteCounts
 from onethrone.checker.model.levels import WarningPolicy
@@ -147,8 +147,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     @property
     def leader_title(self) -> str:
         """What to call the leader that the run tested, such as "primary"."""
-        # The system's own word is for a server, and would be wrong for any other contender.
-        return self.words.leader if self.election == AMONG_SERVERS else "leader"
+        return self.election.leader_title.format(leader=self.words.leader)
 
     @property
     def is_about_cluster(self) -> bool:

@@ -12,7 +12,6 @@ from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import is_custom
-from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.results import Reason, Result, format_duration, seconds
 from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop
 
@@ -71,7 +70,7 @@ def reasons(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
 def _untested(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     """Yields the reasons why the election, the faults or the enforced guarantees tested too little."""
     plugins, guarantees = checks_of(table.run.plugins), catalog.guarantees(table.run.plugins)
-    if table.run.election == AMONG_SERVERS:
+    if table.run.election.tests_servers:
         yield from _server_reasons(table)
     for checks in plugins:
         yield from checks.untested(table)

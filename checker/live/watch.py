@@ -77,7 +77,6 @@ from onethrone.checker.live.recovery_conditions import (
     RecoveringClient,
 )
 from onethrone.checker.live.stuck_members import StuckMembers, has_leader
-from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.schema import RunOp
 
 CONVERGED: Final = "converged"
@@ -236,7 +235,7 @@ class Watch(ABC):
     def _awaits_services(self, run: RunOp, now_ns: int) -> bool:
         """Returns True if full recovery has to wait for the health check of a supporting service."""
         live = self.live
-        if live.phase != "everyone" or not run.services or run.election != AMONG_SERVERS:
+        if live.phase != "everyone" or not run.services or not run.election.tests_servers:
             return False
         return service_recovery.is_awaited(live.table, live.joined_at, now_ns)
 

@@ -33,6 +33,9 @@ class ElectionKind:
         phases: Maps the name of each phase of a run to a description of it.
         held: Maps the outcome of a wait to the text that follows "f1 pause is over", for a fault that stayed active
             until the end of that wait.
+        leader_title: What to call the leader under test, in the same form as `server_title`.
+        tests_servers: Whether the servers themselves are under test. If they only support the election, the rules
+            about their number, their roles, their writes and their supporting services do not apply.
     """
 
     name: str
@@ -47,6 +50,8 @@ class ElectionKind:
     unsettled: str
     phases: Mapping[str, str] = field(compare=False, repr=False)
     held: Mapping[str, str] = field(compare=False, repr=False)
+    leader_title: str = "leader"
+    tests_servers: bool = False
 
 
 AMONG_SERVERS = ElectionKind(
@@ -71,6 +76,8 @@ AMONG_SERVERS = ElectionKind(
         "converged": " (it stayed active until the cluster recovered)",
         "bound": " (it stayed active until the deadline passed)",
     },
+    leader_title="{leader}",
+    tests_servers=True,
 )
 
 

@@ -14,7 +14,6 @@ from typing import TypeVar
 
 import msgspec
 
-from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.schema import LIMITS
 from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, Text, UsageError, joined
@@ -146,7 +145,7 @@ def limit_problems(plan: Plan) -> Iterator[Problem]:
     for name in (name for name in LIMITS if getattr(plan.limits, name) is not None):
         with contextlib.suppress(UsageError):  # reported as a problem of the system
             profile = system_of(plan).profile()
-            if profile.election != AMONG_SERVERS or not (profile.replication or profile.provisional):
+            if not profile.election.tests_servers or not (profile.replication or profile.provisional):
                 yield Problem(
                     "limits",
                     name,
@@ -329,7 +328,7 @@ def why_no_membership(system: System, host: str) -> str | None:
 def _role_problems(profile: Profile, plan: Plan) -> Iterator[str]:
     """Yields what is wrong with the system's witnesses, learners and delayed replicas on the plan's hosts."""
     # Provisional members are only a guess. And if the servers only support the election, a single one may do.
-    if profile.provisional or profile.election != AMONG_SERVERS:
+    if profile.provisional or not profile.election.tests_servers:
         return
     roles, hosts = profile.roles, host_names(plan)
     declared = {"witnesses": roles.witnesses, "learners": roles.learners, "delayed_replicas": list(roles.delays_s)}

@@ -20,7 +20,6 @@ from onethrone.checker import catalog
 from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE
 from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.history.custom import PREFIX
-from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.ledger import LOST_WRITE
 from onethrone.checker.model.results import Severity
 from onethrone.checker.model.wording import describe_cluster
@@ -240,7 +239,7 @@ class SystemResult(NamedTuple):
         """True if the system passed, although no run checked for lost writes."""
         counts = self.counts
         is_counted = counts.lost_writes_counted or LOST_WRITE in counts.warnings or LOST_WRITE in counts.accepted
-        has_writes = catalog.election_of(counts.checked) == AMONG_SERVERS  # otherwise the servers are not under test
+        has_writes = catalog.election_of(counts.checked).tests_servers
         return bool(self.checked) and has_writes and not (is_counted or "durability" in counts.checked)
 
     @property
