@@ -140,7 +140,7 @@ class Guarantee:
         category: "safety" or "liveness". Results and summaries list safety first.
         check: Checks the guarantee against a table of facts.
         violation_types: The ways in which it can be violated.
-        needs: What a system must provide for it. System files and attached servers cannot provide everything.
+        needs: What a system must provide for it. Not every system can provide everything.
         applies_to: Returns False for a run that has nothing for it to check. Such a run has no result for it.
         applies_to_history: The same, for a guarantee that can tell only from the ops after the `run` op.
         opt_in: Whether it is only enforced for a system that declares it. Otherwise a system has to opt out.
@@ -148,7 +148,7 @@ class Guarantee:
             is inconclusive.
         declared_with: Another guarantee whose deadline it shares. Either both are enforced or neither is.
         needs_faults: Whether it can only be checked if the faults are known, which they are not in imported logs.
-        is_about_cluster: False for a guarantee about the user's applications or services. No system declares it.
+        is_about_cluster: False for a guarantee about the user's clients or services. No system declares it.
         election: The kind of election that it applies to. None means all kinds.
         rank: Its position among the guarantees of its category. `checker.catalog.CORE_RANKS` has those of the core.
         always_measured: Whether a run reports its findings even if it is not enforced, so that it is never untestable.

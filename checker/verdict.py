@@ -374,6 +374,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         for plain in by_name.values():
+            # The file has these two at its top level.
             del plain["fault_impact"], plain["settings"]
             for name in ("description", "warnings", "noted", "needs_proof", "unconfirmed", "dns_outages", "gaps"):
                 if not plain[name]:
@@ -422,6 +423,7 @@ def check(
                     own.run.warning_policy = policy
             verdict = check_table(table, history.path, History(history.path), guarantees)
     except InvalidValue as error:
+        # The table knows ops only by their index, but the user needs a line of the file.
         line = None if error.index is None else history.line_of(error.index)
         raise HistoryError(history.path, line, str(error)) from None
     verdict.notes[:0] = history.notes
@@ -453,7 +455,8 @@ def check_table(
         guarantees: The custom guarantees.
     """
     run = table.run
-    results, by_group = check_guarantees(table, catalog.guarantees_of(run.election, run.plugins).values())
+    declared = catalog.guarantees_of(run.election, run.plugins).values()
+    results, by_group = check_guarantees(table, declared)
     reasons = list(insufficient_testing.reasons(table, results))
     results |= custom.check_guarantees(guarantees or {}, ops, table)
     checked = [result for result in results.values() if result.affects_verdict]
@@ -463,17 +466,14 @@ def check_table(
         key=lambda reason: (reason.code not in ("own-error", "disturbed"), reason.guarantee != "no-crash"),
     )
     valid = combine(result.valid for result in checked)
+    # Each of these may build and check a second table, so only a run that is about to pass pays for them.
     if valid is True and not reasons:
         reasons = _hidden_by_unverified_faults(table) or _hidden_by_imprecise_times(table)
-    is_otherwise_fine = valid is True and reasons in (
-        [],
-        [insufficient_testing.NOTHING_CHECKED],
-    )  # else this advice misleads
+    # Advice on how to get a failover would mislead if the run has any other problem.
+    is_otherwise_fine = valid is True and reasons in ([], [insufficient_testing.NOTHING_CHECKED])
     if run.default_faults and not failovers.count(run, results) and is_otherwise_fine:
         reasons.insert(0, failovers.why_no_failover(run))
-    accounts = (
-        account for one in catalog.guarantees_of(run.election, run.plugins).values() for account in one.accounts(table)
-    )
+    accounts = (account for guarantee in declared for account in guarantee.accounts(table))
     writes = [account.counts for account in accounts if account.counts.acknowledged]
     untested = fail_on.why_untested(table, results, writes)
     reasons += fail_on.reasons(run.warning_policy, untested)
@@ -504,6 +504,7 @@ def check_table(
         plugins=tuple(run.plugins),
         parts=Parts(*filter(None, (checks.part(table) for checks in checks_of(run.plugins)))),
     )
+    # The sentences come last, because they quote properties of the verdict.
     _add_sentences(verdict, table, results)
     return verdict
 
@@ -511,7 +512,7 @@ def check_table(
 def check_guarantees(
     table: Table, guarantees: Iterable[Guarantee]
 ) -> tuple[dict[str, Result], dict[str | None, dict[str, Result]]]:
-    """Checks these built-in guarantees, and returns (merged results by name, results by group and name)."""
+    """Checks these guarantees, and returns (merged results by name, results by group and name)."""
     guarantees = [one for one in guarantees if one.applies_to(table.run) and one.applies_to_history(table)]
     by_group: dict[str | None, dict[str, Result]] = {group: {} for group in [None, *table.groups]}
     for guarantee in guarantees:
@@ -543,6 +544,7 @@ def _fast_misses(table: Table, results: dict[str, Result]) -> list[ViolationReco
     """Returns the waits that missed only the shortened deadlines, by checking liveness again if necessary."""
     if not shortened_timeouts.may_have_missed(results.values(), table.run):
         return []
+    # Only the deadlines change, so the safety guarantees need no second check.
     liveness = [catalog.guarantees(table.run.plugins)[name] for name in results if catalog.is_liveness(name)]
     by_fast_deadlines, _ = check_guarantees(tabulate(table.record, table.run.at_fast_deadlines()), liveness)
     return shortened_timeouts.misses(by_fast_deadlines.values(), results.values())

@@ -5,12 +5,12 @@ A test names hosts and waits for leaders. `Recording` translates both into terms
 A host becomes the first of these targets that applies (`nemesis.target_lists` explains the syntax):
 
 1.  `@f1`, if fault f1 targeted the host and is still active.
-2.  `leader`, if the host is leader. With a lease, `working` or `store-leader`.
+2.  `leader`, if the host is leader. With contenders, their word for it (`ClusterView.alias`) or `store-leader`.
 3.  `follower preferring @f1`, if f1 was the last fault to single out the host. That server may be leader in a repeat.
 4.  `follower`, except the servers that rules 1 and 3 identify.
 
-With a lease, `waiting` or `voter` replaces `follower`. A host that is not a member becomes `spare` if it is the next to
-join, or `@f1` if fault f1 singled it out. Otherwise it keeps its name.
+With contenders, their own word or `voter` replaces `follower`. A host that is not a member becomes `spare` if it is the
+next to join, or `@f1` if fault f1 singled it out. Otherwise it keeps its name.
 
 The recorded times count as minimums. A wait becomes the condition of the next step: `after` for a start, and `until`
 for a stop. The conditions give a slower cluster the time it needs, and `--repeat times` drops them.
@@ -47,7 +47,7 @@ class Recording:
     """Builds a repeatable schedule from injected faults. Not thread-safe. Times are seconds since the start."""
 
     def __init__(self, empty: Schedule) -> None:
-        """Starts from `empty`, a schedule without faults that has the seed, the number of servers and the lease."""
+        """Starts from `empty`, a schedule that has the seed, the number of servers and the time unit, but no fault."""
         self._empty = empty
         self._faults: dict[str, FaultSpec] = {}
         self._in_force: dict[str, tuple[str, ...]] = {}

@@ -17,7 +17,7 @@ The rules:
     always runs. So does a round that begins during the warm-up, at the same time as the previous round, or during a
     fault that cannot be shortened.
 3.  To estimate the remaining time, future waits count as average, plus one that is as long as the longest so far.
-4.  The driver may exempt part of a wait from the limit, such as the time in which only an application was recovering.
+4.  The driver may exempt part of a wait from the limit, such as the time in which only a client was recovering.
 5.  Once a fault has started, the driver may heal all faults at any time, and go on with full recovery
     (`skip_to_full_recovery`).
 

@@ -172,6 +172,7 @@ class Parts:
         return isinstance(other, Parts) and self._by_type == other._by_type
 
     def __hash__(self) -> int:
+        # By class only, because a part need not be hashable.
         return hash(frozenset(self._by_type))
 
     def __repr__(self) -> str:
@@ -243,6 +244,7 @@ def _load(entry: EntryPoint) -> Declaration | None:
     try:
         plugin = entry.load()
     except ModuleNotFoundError as error:
+        # Only if the module itself or one of its packages is missing. A missing dependency is an error to report.
         if f"{entry.module}.".startswith(f"{error.name}."):
             return None
         raise

@@ -1,14 +1,14 @@
 """Rewrites a history as if our measurements were exact, to see whether their imprecision hides a failure.
 
-Some checks only look at the best case for the system: a lease counts from the `ok` of the partition, and a fault
+Some checks only look at the best case for the system: a deadline counts from the `ok` of the partition, and a fault
 explains a lost leader until one deadline after the `ok` of its end. A late `ok` or a clock error can hide their
 findings. So before a run passes, they are repeated with each `ok` at its `invoke`, and with no clock errors. What they
 find then is not proven, and makes the run inconclusive.
 
     partition       invoke ........ ok
-    as recorded                     |---- lease ----|
-    exact times     |---- lease ----|
-    work            | | | | | | | | | | | |             too late only with exact times
+    as recorded                     |-- deadline ---|
+    exact times     |-- deadline ---|
+    still leading   | | | | | | | | | | | |             too late only with exact times
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ class DnsFaultTime(NamedTuple):
         return any(asker in hosts and any(host in hosts for host in named) for asker, named in self.asks.items())
 
     def fields(self, hosts: Collection[str]) -> dict[str, Any]:
-        """Describes this fault for `Violation.faults`, limited to these hosts and the names that they looked up."""
+        """Describes this fault for a finding's `faults`, limited to these hosts and the names that they looked up."""
         asks = {asker: [host for host in named if host in hosts] for asker, named in self.asks.items()}
         asks = {asker: named for asker, named in asks.items() if asker in hosts and named}
         lookups = msgspec.to_builtins(self.lookups) or {}
@@ -158,7 +158,7 @@ def boot_delays(table: Table, host: str) -> Intervals:
 
 
 def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list[dict[str, Any]]:
-    """Returns the DNS faults that affected these hosts between two times, in the form of `Violation.faults`."""
+    """Returns the DNS faults that affected these hosts between two times, in the form of a finding's `faults`."""
     during = [one for one in fault_times(table.root) if one.since <= until and one.over >= since]
     by_fault: dict[str, dict[str, Any]] = {}
     for one in sorted(during, key=lambda one: (one.is_cached, -one.until)):

@@ -135,7 +135,7 @@ class RecordedFault:
         return Intervals((first.time, answer.time if answer else self.until) for first, answer in steps)
 
     def fields(self, time: int) -> dict[str, Any]:
-        """Describes this fault for `Violation.faults`, including whether it was certainly active at `time`, in ns."""
+        """Describes this fault for a finding's `faults`, including whether it was certainly active at `time`, in ns."""
         answers = [op.type for op in self.ops if op.time <= time]
         while answers[-1:] == ["fail"]:
             del answers[-2:]  # a failed step did not happen, so drop it along with its `invoke`

@@ -8,8 +8,8 @@ warnings (docs/checking.md, "stability"):
     failover-undone       the same, and the old primary got the role back (`checker.facts.undone_failovers`)
     writes-rejected       most writes failed in calm periods (`checker.guarantees.rejected_writes`)
 
-Lease holders are not checked. Many give up the lease on purpose, and the history does not say which ones did. Nor
-are simulated runs, in which connection resets and stalls that the history does not record can depose a leader.
+Simulated runs are not checked, because connection resets and stalls that the history does not record can depose
+their leaders. Nor are contenders other than the servers, which may step down on purpose without the history saying so.
 """
 
 from __future__ import annotations

@@ -144,6 +144,7 @@ class Controller:
             CannotStart: A target of a new campaign does not start.
             HarnessError: The journal cannot be written.
         """
+        # Signals are only noted, and handled between two polls, so that none interrupts a write to the journal.
         with signals.noted(self._signals):
             try:
                 self._begin_session()
@@ -175,6 +176,7 @@ class Controller:
                 self._supervisor.poll(worker)
         # A worker on a remote machine exists only for the duration of its job.
         self._session.workers = [worker for worker in self._session.workers if worker.child or not worker.machine]
+        # After the polls, so that a worker whose job has just ended gets the next one in the same iteration.
         self._dispatcher.assign_all()
         self._dispatcher.assign_to_machines(self._machines)
         self._report.poll()
@@ -212,6 +214,7 @@ class Controller:
             self._heartbeat_at = now
             self.state.append("alive", rss_mb=_rss_mb(), free_mb=round(self.state.free() / MB))
         if not self._session.stop_reason and self._session.time.left_s() <= 0:
+            # If a lack of space kept runs from starting, the user needs to hear that, and not "time is up".
             is_stuck = self._disk.is_full or (self.state.totals.no_room and self.state.waiting)
             self._session.halt(self.state.totals.no_room if is_stuck else TIME_UP)
         for worker in self._session.workers:
@@ -220,14 +223,13 @@ class Controller:
 
     def _shut_down_if_due(self, worker: Worker, child: ChildProcess | RemoteJob) -> None:
         """Stops, kills or abandons the worker's child process, if the session's shutdown has reached that step."""
-        if self._session.time.left_s(ABANDON_CHECKS) <= 0:
+        clock = self._session.time
+        if clock.left_s(ABANDON_CHECKS) <= 0:
             child.stop(INTERRUPTED)
             worker.abandon_job()
-        elif (
-            not worker.is_checking and self._session.time.left_s(INTERRUPT_RUNS if worker.runs_on_hosts else STOP) <= 0
-        ):
+        elif not worker.is_checking and clock.left_s(INTERRUPT_RUNS if worker.runs_on_hosts else STOP) <= 0:
             child.stop(INTERRUPTED)
-            if self._session.time.left_s(KILL) <= 0:
+            if clock.left_s(KILL) <= 0:
                 child.kill()
 
     def _on_machine_change(self, name: str, problem: str) -> None:
@@ -236,7 +238,7 @@ class Controller:
         announce(f"{name} is unavailable: {problem}" if problem else f"{name} is ready for runs")
 
     def _finish(self) -> None:
-        """Log why the session ended, write the report, and call the webhook."""
+        """Records why the session ended, writes the report, and calls the webhook."""
         self._machines.close()
         no_room = self.state.totals.no_room if self._session.stop_reason == TIME_UP and self.state.waiting else ""
         self.state.end_session(no_room or self._session.stop_reason or "the controller failed")
@@ -250,6 +252,5 @@ class Controller:
 
 
 def _rss_mb() -> float:
-    """Returns the resident memory of this process, in MB."""
     pages = int(Path("/proc/self/statm").read_bytes().split()[1])
     return round(pages * os.sysconf("SC_PAGE_SIZE") / MB, 1)

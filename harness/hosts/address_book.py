@@ -31,7 +31,7 @@ class AddressBook:
 
     def __init__(self) -> None:
         self.moved: dict[str, tuple[str, ...]] = {}
-        """The address of each host that has moved, in the form of `Cluster.addresses`."""
+        """The address of each host that has moved, in the form of `ConnectedHosts.addresses`."""
         self.owners: dict[str, str] = {}
         """Maps each address that a fault has assigned to the last host that received it."""
         self._given_up: list[str] = []

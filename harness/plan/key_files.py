@@ -53,6 +53,7 @@ class KeyFiles:
         return [], []
 
 
+# Stands for `onethrone.plugin.Planning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def key_files(self) -> Loader[KeyFiles] | None: ...

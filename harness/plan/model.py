@@ -97,4 +97,5 @@ def named_plugins(plan: Plan) -> tuple[str, ...]:
     names = [name for system in systems for name in registry.plugins_of(system)]
     names += [*keys.owners(keys.values_in(plan.parts)), *(plan.plugins or ())]
     names += plugins_naming(plan.nemesis.faults, plan.nemesis.scenarios or ())
+    # `require` also removes duplicates, and gives the same order however the plan names them.
     return tuple(plugin.name for plugin in require(names))

@@ -83,6 +83,7 @@ class OptionSteps:
         return plan, []
 
 
+# Stands for `onethrone.plugin.Planning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def steps(self) -> Loader[OptionSteps] | None: ...

@@ -45,6 +45,7 @@ class PlanRules:
         return None
 
 
+# Stands for `onethrone.plugin.Planning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def rules(self) -> Loader[PlanRules] | None: ...

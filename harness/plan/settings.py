@@ -1,4 +1,4 @@
-"""Applies a system's settings in the form KEY=VALUE, which `--set` takes and `bisect --install` reads."""
+"""Applies a system's settings in the form KEY=VALUE, as `--set` takes them."""
 
 from __future__ import annotations
 

@@ -79,6 +79,7 @@ class Unpacking:
         return {}, []
 
 
+# Stands for `onethrone.plugin.Planning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def packing(self) -> Loader[Unpacking] | None: ...

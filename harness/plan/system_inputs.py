@@ -73,6 +73,7 @@ class SystemInputs:
         return ""
 
 
+# Stands for `onethrone.plugin.Planning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def system_inputs(self) -> Loader[SystemInputs] | None: ...

@@ -64,7 +64,7 @@ _UNITS_S = {"_ms": 0.001, "_s": 1}
 
 
 Services = Mapping[str, str]
-"""Maps the name of each supporting service, and of each member in a Compose file, to its host."""
+"""Maps the name of each supporting service, and of each member that has a name, to its host."""
 NO_SERVICES: Services = {}
 _TARGET_KEYS = ("target", "targets", "names", "via")
 

@@ -94,6 +94,7 @@ class _Run:
         preferred = [group, *(one.group for one in violations), self.excerpt.group if self.excerpt else None]
         self.groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
         """The names of the groups, with the timeline's group first."""
+        # The findings are sorted worst first, so the limit drops the proofs of the mildest ones.
         in_order = dict.fromkeys(index for violation in violations for index in violation.ops)
         proof_indexes = set(list(in_order)[:PROOFS_MAX])
         self.folder = run_folder(history)
@@ -117,6 +118,7 @@ class _Run:
         self.hosts = list(self.timeline.transitions)
         self.lanes = list(self.timeline.lanes)
         """Everything that has a lane on the timeline: the `hosts`, followed by the services."""
+        # Such a history may span days, so the table gets only its `run` op.
         if self.excerpt:
             self.table = load_readable(islice(read(history), 1))
         else:
@@ -136,6 +138,7 @@ class _Run:
                 self.proofs[op.index] = op
             if (op.process, op.f) == ("controller", "run"):
                 self.header = as_dict(op.value)
+            # Only clients have numbers. Their ops are most of a history, and need no sorting.
             if not isinstance(op.process, int):
                 yield op
                 continue
@@ -171,6 +174,7 @@ class _Chart:
     def __init__(self, history: Path, verdict: Verdict, run: _Run) -> None:
         self._run, self._verdict = run, verdict
         self.lanes = Lanes(run.timeline)
+        # The groups share one budget of rows, which limits the size of the page.
         rows_max = min(ROWS_MAX, ELECTIONS_MAX // min(len(run.groups) or 1, GROUPS_MAX))
         self.other_groups = {
             name: _other_group(name, ops, run, self.lanes, verdict.findings, rows_max)
@@ -321,6 +325,7 @@ def _labels(run: _Run, chart: _Chart, leaderships: int, has_health_checks: bool)
 def _sections(extensions: Iterable[PageExtension], run: ReportedRun, changes: ChangeTable) -> list[ReportSection]:
     sections = core_sections(f"{run.timeline.words.group.capitalize()}s", changes.title)
     sections += [section for extension in extensions for section in extension.sections(run)]
+    # The last section with an ID wins, which lets a plug-in replace one of the core's.
     by_id = {section.id: section for section in sections}
     return sorted(by_id.values(), key=lambda section: (section.rank, section.id))
 
@@ -411,6 +416,7 @@ def _replay_command(folder: Path | None, rows: Sequence[ViolationRow]) -> str:
     for row in rows:
         for server in row.explanation.servers:
             if folder is not None and (folder / server / "journal.jsonl").exists():
+                # One more millisecond, so that rounding cannot stop the replay before the violation.
                 until = f"{row.violation.time / 1e9 + 0.001:.3f}s"
                 run = str(folders.resolve(folder))
                 return shlex.join(["onethrone", "replay", run, "--server", server, "--until", until, "--step"])
@@ -520,6 +526,7 @@ def _other_group(
 ) -> tuple[Row, ElectionView]:
     """Returns the timeline data and the elections of a group other than the one that the page opens with."""
     timeline = Timeline(name)
+    # Every group gets the same lanes in the same order, even for hosts that never reported on it.
     timeline.transitions = {host: [] for host in run.hosts}
     for op in ordered(ops):
         timeline.feed(op)

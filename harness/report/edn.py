@@ -12,8 +12,8 @@ The rules:
     that did not find its key returns `:absent`: Knossos takes nil for "unknown", and would accept a stale read.
 4.  As in Jepsen, all nemesis ops are `:info`, and `:f` says whether a fault begins or ends (`:start-partition`,
     `:stop-partition`). The op's original type is kept in `:reported`.
-5.  Custom operations have a namespace: `:own/read` is not our `:read`. The requests to an application keep their
-    names, such as `:app-write`, because they are no operations on a register.
+5.  Custom operations have a namespace: `:own/read` is not our `:read`. The ops of plug-ins' clients keep their
+    names, because they are not operations on a register.
 
 All other names and values are as described in `docs/history.md`.
 """

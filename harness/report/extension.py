@@ -153,6 +153,7 @@ class PageExtension:
         return None
 
 
+# Stands for `onethrone.plugin.Reporting`, which the core may not import.
 class _DeclaresPage(Protocol):
     @property
     def page(self) -> Loader[type[PageExtension]] | None: ...

@@ -137,6 +137,7 @@ PLATFORMS: ExtensionPoint[PlatformLoaders[TraitsReader, type[Platform]]] = Exten
 
 def platform_of(plan: Plan) -> Platform:
     """Returns the platform on which the plan runs. It is the one whose traits `platform_traits` returns."""
+    # In reverse, so that a platform wins over the one that it builds on.
     for loaders in reversed(PLATFORMS.of(named_plugins(plan))):
         if loaders.traits()(plan):
             return loaders.platform()(plan)

@@ -94,6 +94,7 @@ def run_on_hosts(run: RunAttempt, supplied_schedule: Schedule | None) -> None:
     """Tests the system, and records what happens in the history. Without a schedule, it generates one."""
     with _live_view(run), open_cluster(run.plan, run.progress, keep=run.keep) as cluster:
         placed = place_system(run, cluster, supplied_schedule)
+        # The faults depend on what the hosts support, and decide in turn which releases have to be installed.
         faults = choose_faults(run, placed, supplied_schedule)
         faults.schedule.save(run.folder.schedule)
         with (
@@ -147,9 +148,11 @@ def execute(
         SetupFailed: A service failed, or a dependency was never met.
         NoEpochs: The system guarantees `unique-leader`, but its first leader reports no epoch.
     """
+    # Messages get timestamps only once the history begins, so that their times match the history's.
     progress.hold_clock()
     supplied_schedule = None
     if not live:
+        # Spare hosts are created together with the others, so their number has to be known now.
         plan = run_schedule.with_spares(plan)
         supplied_schedule = _load_and_check_schedule(plan, progress)
     platform = platform_of(plan)
@@ -247,6 +250,7 @@ def _conclude(run: RunAttempt, error: BaseException | None, raise_setup_errors: 
         if saved is None or saved.valid is not False:
             raise
         verdict, error, failure = saved, interrupt, describe_error(interrupt, run.folder)
+    # Raised only now, so that the folder has a verdict too.
     if setup_error:
         raise setup_error
     return RunOutcome(verdict, run.folder, failure, isinstance(error, KeyboardInterrupt), error, repair or "")
@@ -261,7 +265,6 @@ def _repair_advice(run: RunAttempt) -> str | None:
 
 
 def _has_history(folder: RunFolder) -> bool:
-    """Returns True if the run's history file exists and is not empty."""
     return folder.history.exists() and folder.history.stat().st_size > 0
 
 
@@ -282,6 +285,7 @@ def _interrupt_on_signals() -> Iterator[Callable[[], None]]:
     def on_signal(number: int, _: FrameType | None) -> None:
         nonlocal first_signal
         if has_raised:
+            # A signal handler must not use the buffered stream, which the interrupted code may be writing to.
             os.write(2, b"onethrone: already shutting down; please wait\n")
             return
         if first_signal is None:

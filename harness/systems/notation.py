@@ -64,7 +64,7 @@ class EnsembleSpec(NamedTuple):
 
 
 def is_file(text: str) -> bool:
-    """Returns True if the whole text is the path of a system file or a Compose file.
+    """Returns True if the whole text is the path of a file that describes a system.
 
     A path that contains a comma or `=` counts only if the file exists.
     """
@@ -136,7 +136,7 @@ def name_in(text: str) -> str:
 
 
 def file_in(text: str) -> str:
-    """Returns the path if the text names a single system file or Compose file, and "" otherwise.
+    """Returns the path if the text names a single file, and "" otherwise.
 
     The path may be followed by a release and settings.
     """
@@ -145,7 +145,7 @@ def file_in(text: str) -> str:
 
 
 def files_in(text: str) -> list[str]:
-    """Returns the paths of all system files and Compose files in the notation for a system or a cluster."""
+    """Returns the paths of all files in the notation for a system or a cluster."""
     return list(dict.fromkeys(filter(None, (file_in(system) for _, system in _parts(text)))))
 
 

@@ -120,7 +120,7 @@ def releases_of(program: Program) -> tuple[str, ...]:
     """List the releases of a program, for `Versioned.releases`.
 
     Args:
-        program: A program from conda-forge or PyPI, or an upload or an image whose name contains `{version}`.
+        program: A program whose source lists its releases, or whose name contains `{version}`.
 
     Returns:
         Every version, oldest first.  Empty for any other program.

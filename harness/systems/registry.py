@@ -316,7 +316,7 @@ def is_simulated(name: str) -> bool:
 
 
 def has_releases(name: str) -> bool:
-    """Returns True if this is an installed system whose releases `NAME@VERSION` and `bisect` can fetch."""
+    """Returns True if this is an installed system whose releases `NAME@VERSION` can fetch."""
     try:
         return name in names() and issubclass(load(name), Versioned)
     except UsageError:

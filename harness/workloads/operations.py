@@ -82,7 +82,7 @@ class ClientOperations:
     def invoke(self, f: str, value: Any, server: str | None, age_ns: int = 0, via: str | None = None) -> Invocation:
         """Records the start of operation `f`, and returns the invocation to pass to `complete` or `perform`.
 
-        `age_ns` backdates the start. `via` names the route of an application's client.
+        `age_ns` backdates the start. `via` names the route of a routed client.
         """
         with self._lock:
             # A backdated operation needs a new process, since an idle one may have been busy at that time.

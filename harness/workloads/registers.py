@@ -15,7 +15,7 @@ generators (`harness.workloads.workers`):
 *   If the system supports lists, each server has an *appender* (`appends`). All appenders run at the same instants, to
     contend. They may all be waiting for the old leader too, so a scout appends once, and we then read the list from the
     old leader.
-*   If the system has an *application client*, that also writes, at a steady rate. It runs on a server's host, and moves
+*   If the system has a *routed client*, that also writes, at a steady rate. It runs on a server's host, and moves
     to the next host after each failure. So it is blocked only while no copy of the application could write.
 
 A reader does not time out on a paused server, and does not read from a paused leader until it has been replaced:
@@ -131,7 +131,7 @@ class RegisterWorkload(Workload):
         leader_reads: Whether followers may refuse the final reads.
         checks_reads: Whether a guarantee checks the results of single reads.
         appends: Whether the sessions implement `ListClient`.
-        routed: The application's client, if there is one.
+        routed: The client that finds the primary by itself, if there is one.
         delays_s: The delay of each delayed replica, by host.
         offset: What to add to the stored values, on servers that may have the data of earlier runs (`own_range`).
     """
@@ -177,7 +177,7 @@ class RegisterWorkload(Workload):
         self._readers: list[_Reader] = []
 
     def start(self) -> None:
-        """Starts the writers, readers, appenders, application client and leader watcher.
+        """Starts the writers, readers, appenders, routed client and leader watcher.
 
         The first time, waits until the clients work, and raises UnusableClients if they work on no host.
         """
@@ -210,7 +210,7 @@ class RegisterWorkload(Workload):
             time.sleep(RECONNECT_PAUSE_S)
 
     def _await_routed(self) -> None:
-        """Waits up to `CLIENT_START_S` until the application's client has finished starting on every host.
+        """Waits up to `CLIENT_START_S` until the routed client has finished starting on every host.
 
         Otherwise it would miss the first fault, and its startup time would be counted as an outage.
         """
@@ -275,7 +275,7 @@ class RegisterWorkload(Workload):
     # ---- the client ----
 
     def open(self, worker: ClientWorker) -> RegisterClient:
-        """Opens a normal, burst or application session on the worker's host, and sets `worker.interrupt`."""
+        """Opens a normal, burst or routed session on the worker's host, and sets `worker.interrupt`."""
 
         def connect(port: int) -> SocketLike:
             connection = worker.connection = self._connect(worker.host, port)
@@ -361,7 +361,7 @@ class RegisterWorkload(Workload):
             )
 
     def _write_via(self, via: str, worker: ClientWorker) -> Steps:
-        """Yields the application client's writes over the route `via`, moving to the next host after each failure."""
+        """Yields the routed client's writes over the route `via`, moving to the next host after each failure."""
         hosts = itertools.cycle(self.hosts)
         worker.via = via
         while worker.sleep(max(RECONNECT_PAUSE_S, self._periods_s()[0])):

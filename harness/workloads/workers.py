@@ -183,7 +183,7 @@ class ClientWorker(threading.Thread):
         error: Why the last attempt to open a session failed, if it did.
         deadline_s: The timeout for each operation of its next session.
         in_burst: Whether it belongs to a burst.
-        via: How it finds the primary, if it is the application's client.
+        via: How it finds the primary, if it is the routed client.
         backoff: How long it waits before its driver is restarted, if its sessions have drivers.
         interrupt: Ends the call in progress, from any thread. `Workload.open` sets it, if the client can do that.
     """
@@ -237,7 +237,7 @@ class ClientWorker(threading.Thread):
         (`time.monotonic`). It does nothing if the session has no client process, or if the worker has a `via` route.
         """
         session = self.session.session if isinstance(self.session, OffsetSession) else self.session
-        # The application's client measures the outage that users see, so it must move to the next host at once.
+        # The routed client measures the outage that users see, so it must move to the next host at once.
         if self.via or not isinstance(session, DriverSession):
             return
         self.backoff.count_unknown(session.start_cpu_s)

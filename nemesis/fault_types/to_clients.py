@@ -1,8 +1,8 @@
 """Faults that delay, reorder or corrupt a server's responses to its clients.
 
-The clients of a lock service are the candidates. A fault that targets a candidate affects what every server of the lock
-service sends to that candidate. A fault that targets a server of the lock service affects what that server sends to
-every candidate. Without a lease, the fault affects the server's client ports, as `isolate-clients` does.
+Usually the fault affects the server's client ports, as `isolate-clients` does. In a run with contenders
+(`ClusterView.contenders`), those are the clients. A fault that targets a contender affects what every server sends to
+that contender. A fault that targets a server affects what that server sends to every contender.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class ToClients(OnServers):
             cls.others = (FaultTemplate(cls.name, "leader"), FaultTemplate(cls.name, "follower"))
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], clients: Sequence[str]) -> dict[str, list[str]]:
-        """Maps each candidate to the lock service's servers whose packets to that candidate are affected."""
+        """Maps each contender to the servers whose packets to that contender are affected."""
         senders = {host: [store for store in stores if store in hosts or host in hosts] for host in clients}
         return {host: stores for host, stores in senders.items() if stores}
 

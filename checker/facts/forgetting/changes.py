@@ -52,7 +52,7 @@ class DataChange:
 
 
 def as_faults(causes: Iterable[DataChange]) -> list[dict[str, Any]]:
-    """Describes the faults behind these data changes for `Violation.faults`, once for each fault and host."""
+    """Describes the faults behind these data changes for a finding's `faults`, once for each fault and host."""
     pairs = dict.fromkeys((change.fault, change.host) for change in sorted(causes, key=lambda one: one.op.index))
     return [
         {"fault": fault.name, "f": fault.f, "hosts": [host], "surely": bool(fault.started)} for fault, host in pairs

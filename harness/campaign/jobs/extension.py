@@ -54,6 +54,7 @@ class CampaignCounting:
         return {}
 
 
+# Stands for `onethrone.plugin.Campaigning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def counting(self) -> Loader[CampaignCounting] | None: ...

@@ -91,6 +91,7 @@ class WorkerCluster(ABC):
         """Returns the machines for one session of the campaign in this folder. Raises UsageError."""
 
 
+# Stands for `onethrone.plugin.Campaigning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def workers(self) -> Named[WorkerCluster] | None: ...

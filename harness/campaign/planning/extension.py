@@ -84,6 +84,7 @@ class CampaignPlanning:
         return None
 
 
+# Stands for `onethrone.plugin.Campaigning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def planning(self) -> Loader[CampaignPlanning] | None: ...

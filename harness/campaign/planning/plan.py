@@ -867,7 +867,6 @@ def _target_problems(plan: CampaignPlan, target: Target, number: int) -> list[Pr
 
 
 def _host_problems(plan: CampaignPlan) -> list[Problem]:
-    """Returns the problems in the plan's `[hosts]` section."""
     problems: list[Problem] = []
     seen: list[str] = []
     for ensemble in plan.hosts.ensembles:

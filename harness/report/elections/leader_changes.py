@@ -20,6 +20,7 @@ ChangeFinder = Callable[[RunOp, Sequence[Op]], list[LeaderChange] | None]
 """Returns the leader changes among the ops of hosts, the nemesis and the controller. None leaves that to the core."""
 
 
+# Stands for `onethrone.plugin.Reporting`, which the core may not import.
 class _DeclaresChanges(Protocol):
     @property
     def changes(self) -> Loader[ChangeFinder] | None: ...

@@ -84,7 +84,7 @@ def most_common_error(failed: Sequence[Op], finding: ViolationRecord) -> Iterato
 
 
 def _receiver(op: Op) -> str:
-    """Returns the server that a request went to, or else its proxy or application."""
+    """Returns the server that a request went to, or else the service that it went through."""
     return op.server or op.via or "the cluster"
 
 

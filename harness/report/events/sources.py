@@ -15,6 +15,7 @@ from onethrone.harness.report.formatting import compact, in_quotes, truncate
 from onethrone.harness.results.timeline.timeline import Timeline
 
 
+# Stands for `onethrone.plugin.Reporting`, which the core may not import.
 class _DeclaresEvents(Protocol):
     @property
     def events(self) -> Loader[EventSource] | None: ...

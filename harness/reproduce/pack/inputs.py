@@ -137,6 +137,7 @@ class Packing(supplies.Unpacking):
         return PackAdvice()
 
 
+# Stands for `onethrone.plugin.Planning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def packing(self) -> Loader[Packing] | None: ...

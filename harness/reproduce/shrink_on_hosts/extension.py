@@ -70,6 +70,7 @@ class RegressionTests:
         """Adds the plug-in's keys to the test, and copies the files that they need. Raises OSError."""
 
 
+# Stands for `onethrone.plugin.Campaigning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def tests(self) -> Loader[RegressionTests] | None: ...

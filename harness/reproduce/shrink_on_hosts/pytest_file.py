@@ -8,7 +8,7 @@
 The rules:
 
 1.  A case on hosts does not fail every time. So the test passes only after enough runs that a bad release would have
-    failed at least one with a probability of 95 %, using the same estimate as `bisect`. The case's first failure does
+    failed at least one with a probability of 95 % (`harness.runs.series.odds`). The case's first failure does
     not count, because a search tries many cases and some of them fail by luck.
 2.  A run counts only if it shows that the guarantee held. Other runs are repeated a few times, and then the test fails.
 3.  The test never gives consent to inject faults into the user's own hosts.

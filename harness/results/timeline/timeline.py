@@ -252,6 +252,7 @@ class TimelineTracker:
         return False
 
 
+# Stands for `onethrone.plugin.Reporting`, which the core may not import.
 class _DeclaresTracker(Protocol):
     @property
     def tracker(self) -> Loader[type[TimelineTracker]] | None: ...

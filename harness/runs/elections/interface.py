@@ -40,6 +40,7 @@ class RunWatch:
         self._recorder = recorder
         self._lock = threading.RLock()
         self._ops = deque([run_op])
+        # The recorder only queues the ops. The thread that asks a question does the work of checking them.
         recorder.listener = self._ops.append
 
     def catch_up(self) -> None:

@@ -242,7 +242,6 @@ class LiveSession:
         return hosts_of_services(self._context.plan)
 
     def _service_names(self) -> list[str]:
-        """Returns the names of the supporting services."""
         return [entry.name or host for host, entry in self._context.run_op.services.items()]
 
     def _host(self, name: str) -> str:

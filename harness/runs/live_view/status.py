@@ -142,6 +142,7 @@ class ElectionStatus:
         )
 
 
+# Stands for `onethrone.plugin.Reporting`, which the core may not import.
 class _DeclaresStatus(Protocol):
     @property
     def status(self) -> Loader[type[ElectionStatus]] | None: ...

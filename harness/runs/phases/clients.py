@@ -27,6 +27,7 @@ def start_clients(context: RunContext, *, is_live: bool) -> None:
     if context.workload:
         context.deployment.faults.loads = Loads(context.workload)
         context.workload.start()
+    # Snapshots count from here on, so that those from forming the cluster are left out.
     context.deployment.intake.has_formed = True
 
 
@@ -68,6 +69,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
         appends="linearizable" in context.run_op.enforced_opt_ins,
         routed=clients.routed,
         delays_s=context.run_op.delays_s,
+        # Servers that outlive a run may still hold the values of earlier runs.
         offset=0 if is_disposable else random_offset(),
     )
 

@@ -55,6 +55,7 @@ def inject_faults(
 def inject_schedule(context: RunContext, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
     """Runs the schedule to its end, including the recovery phases. Returns the driver, which holds any errors."""
     driver = _create_driver(context, schedule, watch)
+    # The list is shared before the driver runs, so that the cleanup sees its entries even after an error.
     context.undo_failures = driver.not_undone
     context.member_changes.cancelled = driver.finished
     loads = context.deployment.faults.loads
@@ -65,6 +66,7 @@ def inject_schedule(context: RunContext, schedule: Schedule, watch: RunWatch | N
         with _show_time_left(context, schedule):
             driver.run()
     finally:
+        # Nothing reads the watch's queue of ops from now on, so it would only grow.
         context.recorder.listener = None
         _save_actual_times(context, driver.cursor.recorded())
     context.stopped_early = driver.stopped_early
@@ -111,7 +113,6 @@ def inject_live_faults(
 
 
 def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
-    """Returns a driver that is ready to inject the schedule's faults on the run's hosts."""
     plan = context.plan
     replaces_hosts = platform_traits(plan).provides_hosts
     return NemesisDriver(

@@ -51,6 +51,7 @@ def finish_run(context: RunContext, workload: Workload | None, why_incomplete: s
     deadline = time.monotonic() + context.plan.time.collect_s
     _stop_servers(context, deadline)
     latency = deployment.faults.stop_latency(_time_left_s(deadline))
+    # Only after the servers have stopped, so that their last reports are in the history.
     streams = deployment.intake.drain(_time_left_s(deadline))
     why_incomplete = why_incomplete or summarize_errors(deployment.intake.errors)
     if not why_incomplete:  # if a host was lost, the checker already draws no conclusion from its silence

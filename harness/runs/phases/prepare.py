@@ -109,6 +109,7 @@ def save_plan(plan: Plan, folder: RunFolder) -> None:
 def place_system(run: RunAttempt, cluster: ConnectedHosts, supplied_schedule: Schedule | None) -> PlacedSystem:
     """Configures the system under test for the hosts, or looks for its running servers."""
     plan, path = run.plan, run.folder.path
+    # The injector's Unix socket is in this folder, and the path of a socket has a length limit.
     name = path.parent.name[: MAX_PATH - len(plan.hosts.directory)]
     directory = f"{plan.hosts.directory}/{name}-{path.name}"
     changes_members = False
@@ -176,6 +177,7 @@ def begin_history(run: RunAttempt, setup: InstalledSystem, faults: ChosenFaults)
         run.folder.begin()
         progress.log(f"saving this run in {run.folder.path}")
         first_op = recorder.note("controller", "info", "run", _run_op_value(run, setup, faults))
+        # Decoded from the recorded op, so that the run goes by the same values as the checker.
         run_op = parse_run(first_op.value)
         rules, activities = rules_of(setup.system), activities_of(plan, setup.system)
         monitor = _create_monitor(run, setup, rules, recorder, run_op)
@@ -214,6 +216,7 @@ def start_injectors(run: RunAttempt, context: RunContext) -> Iterator[None]:
         with deployment:
             yield
     finally:
+        # A host that answered the cleanup has said what is still broken. For the others, the nemesis knows best.
         unhealed = [failure.message for failure in context.undo_failures if failure.host in deployment.unhealed]
         run.still_broken.extend([*deployment.still_broken, *unhealed])
 
@@ -229,6 +232,7 @@ def _run_op_value(run: RunAttempt, setup: InstalledSystem, faults: ChosenFaults)
     if timeout.restart_s > value["bounds"]["boot_s"]:
         value["bounds"]["restart_s"] = timeout.restart_s
     if isinstance(faults.source, Schedule) and not (plan.nemesis.schedule or plan.nemesis.faults):
+        # With the default faults, the checker does not pass a run that had no failover.
         value["default_faults"] = True
     return value
 
@@ -294,6 +298,7 @@ def _needed_capabilities(
     """
     fault_types = {FAULT_TYPES[fault.type] for fault in schedule.faults}
     if plan.nemesis.latency_s:
+        # Latency for the whole run is not in the schedule, but needs a backend like any fault.
         fault_types.add(FAULT_TYPES[latency.FAULT_TYPE])
     roles = roles_of(plan, system)
     unaffected_services = {

@@ -43,6 +43,7 @@ def start_cluster(context: RunContext, releases: Releases) -> None:
     deployment.order.end_setup(context.recorder, context.run_op)
     _wait_until_replicas_are_eligible(context)
     members = [host for host in context.host_names if monitor.members.is_member(host)]
+    # A simulated power cut must not discard what the servers wrote during their setup.
     deployment.faults.sync_data(members, request_s)
     context.rules.start_contenders(deployment, monitor, request_s, context.folder.path)
 
@@ -66,12 +67,14 @@ def _start_servers(context: RunContext) -> None:
     """Starts the servers, runs the system's `prepare` command, and waits until the servers have a leader."""
     deployment, request_s = context.deployment, context.plan.time.request_s
     if deployment.order.has_setup:
+        # `end_setup` edits the reports from the setup before they go into the history.
         context.recorder.hold_reports()
     deployment.set_names(request_s)
     deployment.faults.prepare_backends(request_s)
     deployment.faults.start_latency(request_s)
     deployment.start_servers(request_s)
     deployment.init()
+    # In a plug-in's kind of election, the contenders may need no servers.
     if not context.servers:
         return
     context.progress.log(context.rules.describe_start())
@@ -156,4 +159,5 @@ def _wait_until_replicas_are_eligible(context: RunContext) -> None:
     replication = context.run_op.replication
     if replication and replication.settle_s:
         context.progress.log(f"waiting {replication.settle_s:g} s for the replicas to become eligible for promotion")
+        # The condition is never true, so this waits for the whole time.
         context.monitor.wait(lambda _: False, replication.settle_s)

@@ -194,6 +194,7 @@ class NemesisDriver:
         cursor.shorten(max(0.0, started + self._schedule.limit_s - self._stops.end_by))
         while (entry := cursor.next) is not None:
             self._progress.show_delay(None)
+            # Entries are due relative to `started`, so moving it delays all the rest and keeps their spacing.
             lost_s = self._await_entry(entry, started + entry.at_s)
             started += lost_s
             cursor.shorten(lost_s)
@@ -451,6 +452,7 @@ class NemesisDriver:
         started, deadline_s = time.monotonic(), self._rejoins.deadline_s
         running_at = started
         while (awaited := self._awaited()) and not (self._stop_if_due() or self._ends_within(POLL_S)):
+            # The deadline for rejoining counts only from when the supervisor has restarted the server.
             if self._awaited_restarts():
                 running_at = time.monotonic()
             elif time.monotonic() - running_at > deadline_s:
@@ -482,6 +484,7 @@ class NemesisDriver:
         """Returns the servers that must rejoin before the next fault, except those that are already overdue."""
         with self._lock:
             view = self._view()
+            # An overdue server that has come back is waited for again after its next fault.
             self._rejoins.overdue &= view.absent.union(self._scheduler.servers_to_await(view))
             return self._scheduler.servers_to_await(view) - self._rejoins.overdue
 
@@ -526,7 +529,6 @@ class NemesisDriver:
         return msgspec.structs.replace(view, absent=frozenset(self._monitor.absent() | unconfirmed) - {*view.removed})
 
     def _submit(self, pool: ThreadPoolExecutor, steps: list[Step]) -> None:
-        """Queues each step to run in the thread pool."""
         for step in steps:
             pool.submit(self._run_step, step)
 
@@ -542,6 +544,7 @@ class NemesisDriver:
                 self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
         for line in filter(None, (_progress_line(op, self._election) for op in ops)):
             self._progress.log(line)
+        # `_ends_within` sees these failures in `not_undone`, and ends the schedule.
         for failure in given_up:
             self._progress.announce(f"{failure.message}; no more faults will be injected")
         return [command for command in commands if not isinstance(command, RecordOp)]
@@ -611,10 +614,12 @@ class NemesisDriver:
         assert self._arm is not None
         assert fault.when is not None
         own = {host: resolved.requests(self._addresses) for host, resolved in arm.hosts.items() if resolved is not None}
+        # A host that may not start the fault itself gets a ping, whose answer only reports the trigger.
         requests = {host: own.get(host, {}).get(host, {"do": "ping", "fault": fault.id}) for host in arm.hosts}
         sent_ns = time.monotonic_ns() - origin_ns
 
         def convert(answer: InjectorAnswer) -> HostAnswer:
+            # The earliest possible start. Without an answer, that is when the request was sent.
             started = sent_ns if answer.unknown else answer.began_ns - answer.time_error_ns - origin_ns
             done_ns = answer.done_ns - origin_ns
             due_ns = done_ns - round(answer.verified.get("late_ms", 0) * 1e6)
@@ -675,7 +680,6 @@ class NemesisDriver:
             self._add_error(context, error)
 
     def _add_error(self, context: str, error: Exception) -> None:
-        """Adds an internal error to `errors`, prefixed with what was being done."""
         self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
@@ -688,7 +692,6 @@ def _describe_wait(entry: TimelineEntry, clients: list[str]) -> str:
 
 
 def _starts_load(entry: TimelineEntry) -> bool:
-    """Returns True if the entry starts a burst of client writes."""
     return bool(entry.fault and entry.step == START and FAULT_TYPES[entry.fault.type].is_load)
 
 

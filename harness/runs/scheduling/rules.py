@@ -140,6 +140,7 @@ class ScheduleRules:
             for name, fault_type in fault_types_of(self.plugins).items()
             if fault_type.works_with(common) and name not in usual.unsupported
         ]
+        # In the registry's order, so that the order in --faults does not change these lists.
         random = [name for name in possible if name in usual.random]
         return random, [name for name in possible if name in usual.supporting]
 

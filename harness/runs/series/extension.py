@@ -45,6 +45,7 @@ class SeriesRules:
         return None
 
 
+# Stands for `onethrone.plugin.Campaigning`, which the core may not import.
 class _Declared(Protocol):
     @property
     def series(self) -> Loader[SeriesRules] | None: ...

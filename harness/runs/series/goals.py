@@ -1,4 +1,4 @@
-"""Names what `shrink` and `bisect` try to reproduce: the violation of a guarantee, or a warning.
+"""Names what a series of runs tries to reproduce: the violation of a guarantee, or a warning.
 
 A *goal* is the name of a guarantee, or "warning:" followed by a code. Saved searches store it under `guarantee`.
 
@@ -25,7 +25,7 @@ _PREFIX = "warning:"
 
 
 def for_warning(code: str) -> str:
-    """Returns the goal string that makes a shrink or bisection search for this warning: the code with a prefix."""
+    """Returns the goal string that makes a series search for this warning: the code with a prefix."""
     return f"{_PREFIX}{code}"
 
 

@@ -73,7 +73,7 @@ class ProgramSource(ABC):
             yield f"{program.source} must be a package name, not {program.origin!r}"
 
     def releases(self, program: Program) -> tuple[str, ...]:
-        """Returns the program's versions, oldest first, for `bisect`. Raises UnavailableProgram."""
+        """Returns the program's versions, oldest first. Raises UnavailableProgram."""
         return ()
 
     def describe(self, program: Program) -> str:

@@ -5,7 +5,7 @@ for minutes if it has to. When a machine dies, nothing is left to do that. The p
 on an old connection after the reboot gets a reset. We imitate a dead machine with a firewall and a kill, so the kernel
 has to forget those connections before the firewall goes. The resets that it sends as it forgets them are dropped.
 
-Connections that a living process holds open are left alone. On an attached host, they belong to other programs.
+Connections that a living process holds open are left alone. On the user's host, they belong to other programs.
 
 Example: n1 dies for 0.2 s while n2 waits for its answer. After `forget_closed` on n1, n2 is still waiting.
 

@@ -10,7 +10,7 @@ adopts every orphan among its descendants. So each start of a server gets a subr
         daemons
 
 A *tree* consists of the first process, its descendants, the guardian's descendants, and the sessions that any of them
-lead. An attached server has no guardian, so its tree misses a daemon that left both its parent and its session before
+lead. An external server has no guardian, so its tree misses a daemon that left both its parent and its session before
 we looked. The same is true if Python has no ctypes.
 
 The rules:
@@ -135,7 +135,7 @@ class ProcessTree:
     def daemons(self) -> list[int]:
         """Returns the pids that faults spare although they are not marked as helpers.
 
-        These are the daemons that a lease candidate has started in other sessions.
+        These are the daemons that a contender has started in other sessions.
         """
         spared = {process.pid for process in self.members(helpers=True)} - {process.pid for process in self.members()}
         return sorted(pid for pid in spared if linux.identity(pid) and not _is_marked(pid))

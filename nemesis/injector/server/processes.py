@@ -277,7 +277,7 @@ class ServerProcess:
     def _destroy(self) -> list[int]:
         """Kills all remaining processes, the health check and the sync supervisor. Returns surviving pids.
 
-        Close the terminal first, because its reader stops a lease candidate's daemons gracefully.
+        Close the terminal first, because its reader stops a contender's daemons gracefully.
         """
         if self.health is not None:
             self.health.close()
@@ -510,7 +510,7 @@ class ServerProcess:
         return bool(self.paused or self.throttled)
 
     def _spared(self) -> dict[str, list[int]]:
-        """Returns `{"daemons": pids}` for the daemons of a lease candidate that faults spare, or else {}."""
+        """Returns `{"daemons": pids}` for the daemons of a contender that faults spare, or else {}."""
         daemons = [pid for tree in self.trees for pid in tree.daemons()] if self._terminal is not None else []
         return {"daemons": daemons} if daemons else {}
 
@@ -589,7 +589,7 @@ class ServerProcess:
         self.starts += 1
         if definition.get("service"):  # nobody parses its log
             self.notify("service-started", server=self.name)
-        elif definition.get("restart_s") is None:  # a lease candidate's exits are not checked
+        elif definition.get("restart_s") is None:  # a contender's exits are not checked
             self._children = Children(tree, definition)
         if self.health is not None:
             self.health.on_start()

@@ -44,7 +44,7 @@ class ApplicationOutage(msgspec.Struct, frozen=True):
 
 
 class ApplicationSummary(msgspec.Struct, frozen=True):
-    """What happened to one application during a run. `Verdict.applications` has one for each application."""
+    """What happened to one application during a run. The verdict has one for each application."""
 
     name: str
     succeeded: int

@@ -1,6 +1,6 @@
 """Builds the report's section on the user's applications, and the data for their lanes on the timeline.
 
-The section only shows what the checker measured (`Verdict.applications`). A lane also shows the requests, which are
+The section only shows what the checker measured for the verdict. A lane also shows the requests, which are
 counted in *bins* by when they were sent. Bins start at 50 ms, and double in width whenever there are too many, so that
 a run of a day takes no more space than a run of minutes. `static/applications.js` draws the lanes.
 """
