@@ -2,7 +2,7 @@
 
     python3 - '{"unit": "zookeeper.service"}' < find_server_on_host.py
 
-The request names one of `unit`, `container`, `pid_file` and `pod`, and may have `start` and `log`. With
+The request names one of `unit`, `container`, `pid_file` and `agent`, and may have `start` and `log`. With
 only `log`, it finds the server in a container that a run has started. The answer is a JSON object that describes the
 server, or has a sentence in `error`.
 """
@@ -147,15 +147,18 @@ def describe_pid_file(path: str, start: str) -> dict[str, Any]:
     }
 
 
-def describe_pod(command: list[str]) -> dict[str, Any]:
-    """Returns the server in this host's pod. `command` runs the node's agent. Raises ServerNotFound."""
+def describe_through_agent(command: list[str], what: str) -> dict[str, Any]:
+    """Returns a server that a platform restarts by itself, and that messages call `what`. Raises ServerNotFound.
+
+    `command` is the platform's program with the subcommands `pid`, `recent-log` and `follow-log`.
+    """
     first_pid = run(*command, "pid")
     if not first_pid:
-        raise ServerNotFound("the pod's container is not running")
+        raise ServerNotFound(f"{what} is not running")
     # The first process may be only a wrapper, such as a shell or tini.
     listeners = (pid for pid in process_tree(int(first_pid)) if listening_ports(pid, alone=True))
     return {
-        "what": "the pod's container",
+        "what": what,
         "pid": next(listeners, int(first_pid)),
         # Not only the server's descendants: PostgreSQL detaches from Patroni, and the first process adopts it.
         "listens": listening_ports(int(first_pid)),
@@ -227,8 +230,8 @@ def describe_contained_server() -> dict[str, Any]:
 
 def describe(request: dict[str, str]) -> dict[str, Any]:
     """Returns the PID of the server that the request names, and the commands that control it. Raises ServerNotFound."""
-    if request.get("pod"):
-        return describe_pod(shlex.split(request["pod"]))
+    if request.get("agent"):
+        return describe_through_agent(shlex.split(request["agent"]), request["what"])
     if request.get("unit"):
         return describe_unit(request["unit"])
     if request.get("container"):

@@ -9,7 +9,7 @@ An attached run differs from a normal run in three ways:
 1.  A command follows each server's log, and the system's own parser reads the output. The log's time zone is unknown,
     so each line gets the time at which it appeared.
 2.  Clients do not write, so `durability` is not checked. Neither is a guarantee that needs more than the default log.
-    On Kubernetes, clients do write if the namespace is ours, or if the user allows it.
+    A platform that builds on this one may let clients write.
 3.  Faults that cannot be undone are refused. For example, we do not kill a server that we cannot restart.
 """
 
@@ -31,7 +31,8 @@ from onethrone.harness.systems import queries
 from onethrone.harness.systems.script import Script
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
-from onethrone.nemesis.faults import CORE_FAULT_TYPES, fault_types_of
+from onethrone.nemesis.faults import fault_types_of
+from onethrone.plugins.attach.reviewed_faults import unreviewed_faults
 from onethrone.plugins.attach.spec_part import poller_of
 from onethrone.systems import (
     ClientSpec,
@@ -59,9 +60,6 @@ LOG_MAX = 256 << 20
 """Maximum number of bytes that a run copies from a server's log."""
 NOT_PROVIDED: frozenset[Need] = frozenset({"disk", "restarts", "internals"})
 """The kinds of evidence that some guarantees need, but that an attached server's default log does not provide."""
-
-REVIEWED_FAULT_TYPES = ("delete-pod", "lose-replies")
-"""The plug-ins' fault types whose effect on servers that we did not start is known."""
 
 PORTS_MAX = 16
 """Maximum number of a server's ports that `RunningServer.find_port` tries."""
@@ -190,7 +188,7 @@ class AttachedSystem:
     Args:
         system: The servers' own system, created with the settings in `configured`.
         ensemble: The members of the cluster.
-        running: The server processes, by host. On Kubernetes, also those of the coordinators.
+        running: The server processes, by host. They may include those of supporting services.
         configured: What was read from the servers' own configuration.
         warnings: Messages to print when the run starts, such as that the servers' release is too old.
         clients: The clients, if they may write to these servers.
@@ -211,6 +209,7 @@ class AttachedSystem:
         clients: ClientSpec | None = None,
         plugins: Collection[str] = (),
     ) -> None:
+        self._plugins = plugins
         self._fault_types = fault_types_of(plugins)
         self._clients = clients
         self._system = system
@@ -290,8 +289,7 @@ class AttachedSystem:
 
     def _unknown_faults(self) -> dict[str, str]:
         """Refuses the fault types of outside plug-ins, because these machines and their data are somebody else's."""
-        unknown = [name for name in self._fault_types if name not in (*CORE_FAULT_TYPES, *REVIEWED_FAULT_TYPES)]
-        return dict.fromkeys(unknown, f"Onethrone cannot tell whether this plug-in's fault is safe for {self.noun}")
+        return unreviewed_faults(self._plugins, self.noun)
 
     def _unsupported_anywhere(self) -> dict[str, str]:
         """Returns the fault types that none of the servers supports, each with the reason."""
@@ -336,12 +334,12 @@ class AttachedSystem:
 
 
 class ClientsLockedOut(UsageError):
-    """The built-in clients cannot use the servers in these pods, for the reason `why`."""
+    """The built-in clients cannot use the servers, for the reason `why`."""
 
     def __init__(self, why: str) -> None:
         super().__init__(
             f"Onethrone's clients cannot write: {why}",
-            where="[kubernetes]",
+            where=WHERE,
             remedy=Message(
                 f"{ACCESS_ADVICE} To test failovers without checking for lost writes, use ",
                 Option("workload"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from onethrone.checker.model.schema import RunOp
+from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, roles_of
 from onethrone.harness.runs.scheduling.rules import ScheduleExtension, UsualFaults
 from onethrone.nemesis.script import Context
@@ -23,7 +24,8 @@ class PodSchedules(ScheduleExtension):
         supporting = usual.supporting
         if DELETE_POD not in pods.spared:  # so scenarios may delete the leader's pod, even in the user's namespace
             supporting += (DELETE_POD,)
-        return UsualFaults(tuple(pods.default_fault_types), supporting, usual.unsupported.union(pods.unsupported))
+        unsupported = usual.unsupported.union(pods.unsupported, platform_traits(plan).unsupported_faults)
+        return UsualFaults(tuple(pods.default_fault_types), supporting, unsupported)
 
     def context(self, plan: Plan, system: System, run: RunOp, context: Context) -> Context:
         pods = _pod_traits(plan, system)

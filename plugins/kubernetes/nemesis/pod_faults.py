@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from onethrone.nemesis import targets
-from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.nemesis.faults import CORE_FAULT_TYPES, FAULT_TYPES
 from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES
+from onethrone.plugins.attach.reviewed_faults import REVIEWED_FAULT_TYPES
 
+SERVERS_IN_PODS = "servers in pods"
 DELETE_POD = "delete-pod"
 DEFAULT_FAULT_TYPES = ("kill", "pause", "partition", "flap", "loss", DELETE_POD)
 """Deletions take the place of graceful stops. Delays and bandwidth limits are left out because they match packets by
@@ -35,7 +37,8 @@ def unsupported_on_external() -> dict[str, str]:
     Only the pods under test can block its packets.
     """
     why = "the API server and the pods of other namespaces support only partition, refuse and flap"
-    return {name: why for name in FAULT_TYPES if name not in ("partition", "refuse", "flap")} | UNSUPPORTED_ON_PODS
+    others = [name for name in REVIEWED_FAULT_TYPES if name not in ("partition", "refuse", "flap")]
+    return dict.fromkeys(others, why) | UNSUPPORTED_ON_PODS
 
 
 class PodTraits(NamedTuple):
@@ -62,7 +65,8 @@ class PodTraits(NamedTuple):
         if not self.is_disposable:
             reasons["load"] = "it would leave thousands of test values in your namespace"
         if self.has_external:  # a network fault may involve the links of any host
-            reasons |= {name: why for name, why in unsupported_on_external().items() if FAULT_TYPES[name].shaped}
+            shaped = [name for name, fault_type in CORE_FAULT_TYPES.items() if fault_type.shaped]
+            reasons |= {name: why for name, why in unsupported_on_external().items() if name in shaped}
         return reasons
 
     @property

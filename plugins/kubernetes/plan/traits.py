@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from onethrone.harness import Message, Option
+from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.platform import PlatformTraits
 from onethrone.harness.plan.schema import Plan
+from onethrone.nemesis.extensions import plugins_naming
+from onethrone.plugins.attach.reviewed_faults import unreviewed_faults
+from onethrone.plugins.kubernetes.nemesis.pod_faults import SERVERS_IN_PODS
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 
 
@@ -27,6 +34,14 @@ def read_traits(plan: Plan) -> PlatformTraits | None:
         manages_servers=False,
         why_not_configurable="the servers' settings come from your manifests or chart, and can only be changed there",
         is_disposable=not table.namespace,
-        unsupported_faults=table.pod_traits.unsupported,
+        unsupported_faults=_outsiders_faults(plan) | table.pod_traits.unsupported,
         default_fault_types=tuple(table.pod_traits.default_fault_types),
     )
+
+
+def _outsiders_faults(plan: Plan) -> dict[str, str]:
+    """Returns the fault types that `PodSystem` would refuse only after the system has been installed."""
+    plugins = set(named_plugins(plan))  # `plugins_of` creates the system, which needs these traits
+    if plan.nemesis.schedule:
+        plugins |= plugins_naming(written_schedule.fault_types_in(Path(plan.nemesis.schedule)))
+    return unreviewed_faults(plugins, SERVERS_IN_PODS)

@@ -10,9 +10,11 @@ from onethrone.harness import HostError, Message, UnusableHosts
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.check import check_hosts
 from onethrone.harness.hosts.power_command import client
-from onethrone.harness.plan.schema import Plan, service_hosts, system_of
+from onethrone.harness.plan.schema import Plan, plugins_of, service_hosts, system_of
 from onethrone.harness.runs.cluster import ConnectedHosts, connected
 from onethrone.harness.util.terminal.progress import Progress
+from onethrone.nemesis.faults import fault_types_of
+from onethrone.plugins.attach.reviewed_faults import REVIEWED_FAULT_TYPES
 from onethrone.plugins.kubernetes.cluster.hosts import PodHosts, pod_hosts
 from onethrone.plugins.kubernetes.nemesis.delete_pod import POD
 
@@ -35,8 +37,11 @@ def open_pods(plan: Plan, progress: Progress, keep: bool) -> Iterator[ConnectedP
     services = tuple(service_hosts(plan, system_of(plan)).values())
     with pod_hosts(plan, services, progress, keep=keep) as pods, _without_ssh_advice(pods):
         progress.log(f"connecting to {', '.join(pods.names)}")
+        # A fault type's probe is a command that would run as root on the user's node.
+        used = fault_types_of(plugins_of(plan))
+        reviewed = {name: fault_type for name, fault_type in used.items() if name in REVIEWED_FAULT_TYPES}
         # All hosts have the programs of our image, so it is enough to check one of them.
-        [report] = check_hosts(pods.names[:1], pods.ssh_config, plan.hosts.ssh, is_new_lab=True)
+        [report] = check_hosts(pods.names[:1], pods.ssh_config, plan.hosts.ssh, is_new_lab=True, fault_types=reviewed)
         if problems := [f"{report.host}: {one.what}" for one in report.findings if one.level == "unusable"]:
             raise UnusableHosts(problems, remedy=_POD_REMEDY)
         common = {

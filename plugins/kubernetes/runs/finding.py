@@ -22,7 +22,7 @@ from onethrone.plugins.kubernetes.cluster import coordinators, traits
 from onethrone.plugins.kubernetes.cluster.pods import dns_names
 from onethrone.plugins.kubernetes.cluster.startup import SelectedPods
 from onethrone.plugins.kubernetes.injector.pods import COMMAND as POD_COMMAND
-from onethrone.plugins.kubernetes.nemesis.pod_faults import PodTraits, unsupported_on_external
+from onethrone.plugins.kubernetes.nemesis.pod_faults import SERVERS_IN_PODS, PodTraits, unsupported_on_external
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 from onethrone.plugins.kubernetes.runs import leader_watch
 from onethrone.plugins.kubernetes.runs.connection import ConnectedPods
@@ -37,7 +37,7 @@ FORMING_S, SETTLING_S, RETRY_PAUSE_S = 60.0, 5.0, 2.0
 class PodSystem(AttachedSystem):
     """An `AttachedSystem` whose servers run in pods."""
 
-    noun = "servers in pods"
+    noun = SERVERS_IN_PODS
 
     def __init__(
         self,
@@ -109,7 +109,8 @@ def _find_once(plan: Plan, cluster: ConnectedPods, directory: str) -> PlacedSyst
 
 
 def _find_in_pod(cluster: ConnectedHosts, host: str) -> RunningServer | str:
-    server = find_by(cluster.remotes[host], cluster.privilege[host], {"pod": shlex.join(POD_COMMAND)})
+    criteria = {"agent": shlex.join(POD_COMMAND), "what": "the pod's container"}
+    server = find_by(cluster.remotes[host], cluster.privilege[host], criteria)
     return server if isinstance(server, str) else replace(server, attach={**server.attach, "in_pod": True})
 
 

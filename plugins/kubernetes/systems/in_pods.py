@@ -32,9 +32,11 @@ def reworded(error: UsageError) -> UsageError:
     remedy = error.remedy
     for pattern, advice in _ADVICE.items():
         remedy = re.sub(pattern, advice, remedy)
-    if error.where != WHERE and remedy == error.remedy:
-        return error
-    return UsageError(error.texts["message"], where="[kubernetes]", remedy=remedy)
+    if remedy != error.remedy:
+        return UsageError(error.texts["message"], where="[kubernetes]", remedy=remedy)
+    if error.where == WHERE:  # `texts` still lets the Python API spell an option as a keyword
+        return UsageError(error.texts["message"], where="[kubernetes]", remedy=error.texts["remedy"])
+    return error
 
 
 class InPods(WithMoreServices):
