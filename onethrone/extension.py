@@ -2,6 +2,8 @@
 
 The core defines each extension point next to the interface that it expects, and asks it for a run's extensions:
 
+    from onethrone.extension import ExtensionPoint, Loader
+
     CHECKS: ExtensionPoint[Loader[Checks]] = ExtensionPoint("checks")
 
     for load in CHECKS.of(run.plugins):
@@ -22,6 +24,20 @@ from typing import TYPE_CHECKING, Generic, NoReturn, TypeAlias, TypeVar, cast
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
+
+__all__ = [
+    "NO_PARTS",
+    "Loader",
+    "Named",
+    "Offer",
+    "Parts",
+    "PluginError",
+    "installed",
+    "offered",
+    "offers_to",
+    "require_extra",
+]
+"""What plug-ins use. The rest is for the core."""
 
 GROUP = "onethrone.plugins"
 """The group of entry points in which packages list their plug-ins."""
@@ -128,13 +144,31 @@ OFFERS: ExtensionPoint[Offer] = ExtensionPoint("offers")
 
 
 def offers_to(receiver: str) -> dict[str, Loader[object]]:
-    """Returns the loader of everything that is offered to a plug-in, by name."""
+    """Finds everything that is offered to a plug-in.
+
+    Args:
+        receiver: The `Offer.to` to look for.
+
+    Returns:
+        The loader of each offer, by its name.
+    """
     offers = [(plugin, Named(offer.name, offer.load)) for plugin, offer in OFFERS.installed() if offer.to == receiver]
     return {name: load for name, (_, load) in unambiguous(offers).items()}
 
 
 def offered(load: Loader[object], expected: Callable[..., T]) -> T:
-    """Loads an offer. Raises PluginError unless it is an instance of the class `expected`, which may be abstract."""
+    """Loads an offer, and checks its type.
+
+    Args:
+        load: A loader from `offers_to`.
+        expected: The class that the offer must be an instance of. It may be abstract.
+
+    Returns:
+        The offered object.
+
+    Raises:
+        PluginError: It has another type.
+    """
     thing = load()
     if not isinstance(thing, cast(type, expected)):
         raise PluginError(f"a plug-in offers {thing!r} where a {expected.__name__} is needed. Fix or uninstall it.")
@@ -148,18 +182,35 @@ class Parts:
     >>> parts = Parts().including(Fraction(1, 2))
     >>> parts.get(Fraction), parts.get(str)
     (Fraction(1, 2), None)
+
+    Args:
+        parts: At most one object of each class.
     """
 
     def __init__(self, *parts: object) -> None:
         self._by_type = {type(part): part for part in parts}
 
     def get(self, part_type: type[T]) -> T | None:
-        """Returns the part of exactly this class, or None."""
+        """Looks up a part.
+
+        Args:
+            part_type: Its exact class.
+
+        Returns:
+            The part, or None if the record has none of this class.
+        """
         part = self._by_type.get(part_type)
         return part if isinstance(part, part_type) else None
 
     def including(self, *parts: object) -> Parts:
-        """Returns a copy that also has these parts. They replace any parts of the same class."""
+        """Adds parts to a copy.
+
+        Args:
+            parts: The new parts. They replace any parts of the same class.
+
+        Returns:
+            The copy.
+        """
         return Parts(*self, *parts)
 
     def __iter__(self) -> Iterator[object]:
@@ -183,7 +234,11 @@ NO_PARTS = Parts()
 
 
 def installed() -> Mapping[str, Declaration]:
-    """Returns the usable plug-ins by name, each after those that it needs."""
+    """Finds the usable plug-ins.
+
+    Returns:
+        Their declarations by name, each after those that it needs.
+    """
     return _discover()[0]
 
 
@@ -210,7 +265,16 @@ def with_needs(names: Iterable[str]) -> set[str]:
 
 
 def require_extra(extra: str, module: str, purpose: str) -> None:
-    """Raises PluginError, with the command that installs one of Onethrone's extras, if its `module` is missing."""
+    """Checks that an optional library is installed.
+
+    Args:
+        extra: The extra of Onethrone that installs it.
+        module: The name under which it is imported.
+        purpose: What needs it, as the subject of a sentence.
+
+    Raises:
+        PluginError: It is missing. The message has the command that installs it.
+    """
     if importlib.util.find_spec(module) is None:
         # With our own Python, because under pipx or uv the user's `pip` belongs to another environment.
         command = f"{sys.executable} -m pip install 'onethrone[{extra}]'"

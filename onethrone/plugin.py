@@ -2,6 +2,9 @@
 
 A plug-in is one `Plugin`, which its package lists in the entry-point group `onethrone.plugins`:
 
+    from onethrone.extension import Named
+    from onethrone.plugin import Plugin
+
     def _system() -> type[System]:
         from onethrone_acme.system import Acme
 
@@ -57,6 +60,8 @@ if TYPE_CHECKING:
     from onethrone.harness.systems.packages.source import ProgramSource
     from onethrone.nemesis.fault_types.interface import FaultType
     from onethrone.nemesis.scenario import ScenarioSet
+
+__all__ = ["Campaigning", "Planning", "Plugin", "Reporting"]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -17,7 +17,8 @@ import pytest
 from onethrone import errors, harness, systems
 from tests.support.paths import ROOT
 
-PUBLIC = sorted(f"onethrone.{file.stem}" for file in (ROOT / "onethrone").glob("[!_]*.py"))
+PUBLIC = sorted(f"onethrone.{file.stem}" for file in (ROOT / "onethrone").glob("[!_]*.py") if file.stem != "parts")
+"""Only the core uses `parts`, so docs/public-modules.md does not list it."""
 INTERFACES = [
     "onethrone.harness.systems.interface",
     "onethrone.harness.systems.reports",
@@ -59,9 +60,10 @@ def class_gaps(cls: type) -> Iterator[str]:
     doc, source = cls.__doc__ or "", source_of(cls)
     if doc.partition("\n")[0] not in source or not doc:  # a dataclass invents a docstring
         yield f"{cls.__name__} lacks a docstring"
+    attributes = "".join(base.__doc__ or "" for base in cls.__mro__)  # a base class documents the inherited fields
     for field in dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ():
         has_own_docstring = re.search(rf'^    {field.name}: .*\n    """', source, re.MULTILINE)
-        if not (field.name.startswith("_") or f" {field.name}: " in doc or has_own_docstring):
+        if not (field.name.startswith("_") or f" {field.name}: " in attributes or has_own_docstring):
             yield f"{cls.__name__} lacks {field.name}"
     for name, member in vars(cls).items():
         function = getattr(member, "__func__", member)

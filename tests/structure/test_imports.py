@@ -18,14 +18,20 @@ from tests.support.paths import ROOT
 
 PLUGINS = "onethrone.plugins"
 POINTS = [field.name for field in dataclasses.fields(Plugin)[len(dataclasses.fields(extension.Declaration)) :]]
+GUIDES = ("plug-ins.md", "system-plug-ins.md", "writing-a-fault.md")
+FROM_IMPORT = re.compile(r"^ *from (onethrone(?:\.\w+)*) import (\([^)]*\)|[\w, ]+)", re.MULTILINE)
 
 Imports = list[tuple[str, str]]
 
 
 @pytest.fixture(scope="module")
-def imports() -> Imports:
+def graph() -> grimp.ImportGraph:
+    return grimp.build_graph("onethrone", cache_dir=None)
+
+
+@pytest.fixture(scope="module")
+def imports(graph: grimp.ImportGraph) -> Imports:
     """Every import within Onethrone, as (importer, imported)."""
-    graph = grimp.build_graph("onethrone", cache_dir=None)
     return sorted(
         (module, other) for module in graph.modules for other in graph.find_modules_directly_imported_by(module)
     )
@@ -54,11 +60,33 @@ def test_a_plug_in_imports_only_the_plug_ins_that_it_declares(imports: Imports) 
     assert undeclared == []
 
 
-def test_plug_ins_import_only_the_documented_modules_of_the_core(imports: Imports) -> None:
-    documented = re.findall(r"^\| `([\w.]+)`", (ROOT / "docs/public-modules.md").read_text(), re.MULTILINE)
-    public = {"onethrone", *(f"onethrone.{name.removeprefix('onethrone.')}" for name in documented)}
-    of_core = [(module, other) for module, other in imports if owner_of(module) and not owner_of(other)]
-    assert [(module, other) for module, other in of_core if other not in public] == []
+def documented_modules() -> list[str]:
+    names = re.findall(r"^\| `([\w.]+)` \| \S", (ROOT / "docs/public-modules.md").read_text(), re.MULTILINE)
+    return [f"onethrone.{name.removeprefix('onethrone.')}" for name in names]
+
+
+@pytest.fixture(scope="module")
+def imports_of_core(graph: grimp.ImportGraph, imports: Imports) -> Imports:
+    """What our plug-ins, the examples and the guides for plug-ins import from the core."""
+    found = [(module, other) for module, other in imports if owner_of(module)]
+    modules = graph.modules
+    for file in [*ROOT.glob("examples/**/*.py"), *(ROOT / "docs" / guide for guide in GUIDES)]:
+        for package, names in FROM_IMPORT.findall(file.read_text(encoding="utf-8")):
+            paths = [f"{package}.{name}" for name in re.findall(r"(\w+)(?: as \w+)?", names)]
+            found += [(str(file), path if path in modules else package) for path in paths]
+    return [(module, other) for module, other in found if not owner_of(other)]
+
+
+def test_plug_ins_import_only_the_documented_modules_of_the_core(imports_of_core: Imports) -> None:
+    public = {"onethrone", *documented_modules()}
+    assert [(module, other) for module, other in imports_of_core if other not in public] == []
+
+
+def test_no_documented_module_is_stale_private_or_repeated(imports_of_core: Imports) -> None:
+    documented = documented_modules()
+    api = {f"onethrone.{file.stem}" for file in ROOT.glob("onethrone/*.py")}  # users import these, even if we do not
+    assert set(documented) - api - {other for _, other in imports_of_core} == set()
+    assert [name for name in documented if "._" in name or documented.count(name) > 1] == []
 
 
 def test_there_are_at_most_twenty_extension_points() -> None:
@@ -69,5 +97,5 @@ def test_there_are_at_most_twenty_extension_points() -> None:
 def test_an_extension_point_has_two_users(point: str) -> None:
     users = {name for name, _ in extension.ExtensionPoint[object](point).installed()}
     if point == "hosts":  # labs, containers and VMs implement it, and they belong to the core
-        users.update(registry.schemes())
+        users.update(named.name for named in registry.BUILT_IN)
     assert len(users) >= 2
