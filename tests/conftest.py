@@ -16,7 +16,7 @@ from tests import parts
 if TYPE_CHECKING:
     from tests.support.ensembles import Servers
 
-pytest.register_assert_rewrite("tests.support")
+pytest.register_assert_rewrite("tests.support", "tests.checker.outcomes", "tests.checker.scenario_histories")
 
 # Only benchmarks measure time, so no example has a deadline.  Each run generates the same examples, so that a commit
 # passes

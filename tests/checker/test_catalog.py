@@ -89,6 +89,7 @@ def strings(file: Path) -> set[str]:
     }
 
 
+@pytest.mark.needs_plugins
 def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -> None:
     fault_types = FAULT_TYPES.keys() - {
         *ON_HOSTS,

@@ -13,6 +13,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.report.conclusion import conclusion
 from tests.checker.history_builder import CONVERGENCE_S, HistoryBuilder, good
 from tests.checker.shared_histories import isolated_leader, led
+from tests.support.cases import marking
 
 HISTORIES = Path(__file__).parent.parent / "histories"
 COMPLETE = sorted(
@@ -73,7 +74,7 @@ def test_a_server_that_cannot_start_may_yet_start() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("history", COMPLETE, ids=lambda path: path.stem)
+@pytest.mark.parametrize("history", marking(COMPLETE, pytest.mark.needs_plugins, "bad-ineligible"))
 def test_no_part_of_a_history_has_a_certain_failure_that_the_whole_lacks(history: Path) -> None:
     ops = list(read(history))
     violated = check(history).violated

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.verdict import Verdict, check
+from tests.support.cases import marking
 
 CONTROLS = Path(__file__).with_name("controls")
 OUTCOMES = {
@@ -42,7 +43,7 @@ def checked(history: str, folder: Path) -> Verdict:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", OUTCOMES)
+@pytest.mark.parametrize("name", marking(OUTCOMES, pytest.mark.needs_plugins, "patroni", "lock"))
 def test_a_correct_system_never_fails_and_passes_on_an_idle_machine(name: str, tmp_path: Path) -> None:
     verdict = checked(recording(name), tmp_path)
     allowed = {OUTCOMES[name]} if name.endswith("-idle") else {OUTCOMES[name], "inconclusive"}

@@ -15,11 +15,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.model import op_types, schema
 from onethrone.checker.verdict import check
 from onethrone.extension import installed
-from onethrone.plugins.leases.checker.ops import Lead, Want, WorkReport
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
-
-PAGES = {name: (Path(__file__).parents[2] / "docs" / name).read_text() for name in ("history.md", "checking.md")}
-PAGE = "".join(PAGES.values())
+from tests.checker.documented import PAGE, PAGES, undocumented_fields
 
 
 def example() -> str:
@@ -62,23 +58,14 @@ def test_the_example_of_the_docs_does_not_pass_by_luck(tmp_path: Path) -> None:
         schema.FaultOp,
         schema.Stream,
         schema.End,
-        LeaseTerms,
         schema.RecordedReplication,
-        WorkReport,
-        Lead,
-        Want,
     ],
 )
 def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Struct]) -> None:
-    stored = [field.encode_name for field in msgspec.structs.fields(struct) if field.name != "parts"]
-    missing = [name for name in stored if not name.startswith("*") and not documented(name)]  # "*": of the code alone
-    assert missing == []
+    assert undocumented_fields(struct) == []
 
 
-def documented(name: str) -> bool:
-    return f"`{name}`" in PAGE or f'"{name}":' in PAGE
-
-
+@pytest.mark.needs_plugins
 def test_every_f_effect_and_guarantee_is_documented() -> None:
     names = {
         *op_types.CONTROLLER_OPS,

@@ -6,36 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.checker.history_builder import HistoryBuilder, delay_ok, partition
-from tests.checker.lease_builder import LeaseHistoryBuilder
-from tests.checker.referee.trial import referee_answers
-
-
-def assert_outcome(builder: HistoryBuilder, folder: Path, expected: str) -> None:
-    verdict = builder.check(folder)
-    assert verdict.outcome == expected, verdict.summary
-    allowed = referee_answers(folder / "history.jsonl")["outcome"]
-    assert expected in allowed
-    assert ("passed" in allowed) == (expected == "passed")
-
-
-@pytest.mark.parametrize(
-    ("stops_at", "delay_s", "is_enforced", "expected"),
-    [
-        (22, 0, True, "failed"),
-        (22, 5, True, "inconclusive"),
-        (27, 5, True, "failed"),
-        (20, 5, True, "passed"),
-        (22, 5, False, "passed"),
-    ],
-)
-def test_work_after_expiry(stops_at: int, delay_s: int, is_enforced: bool, expected: str, tmp_path: Path) -> None:
-    builder = LeaseHistoryBuilder(run={"claimed": ["lease-expiry"] if is_enforced else []})
-    builder.works("n2", 1, stops_at)
-    builder.effect("partition", partition("n1", "n2 n3 n4"), 10, 60)
-    delay_ok(builder, 10, delay_s)
-    builder.works("n3", 70, 90)
-    assert_outcome(builder.finish(90), tmp_path, expected)
+from tests.checker.history_builder import HistoryBuilder, delay_ok
+from tests.checker.outcomes import assert_outcome
 
 
 @pytest.mark.parametrize(("delay_s", "error_s"), [(3, 0), (0, 3)])

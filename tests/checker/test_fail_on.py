@@ -32,6 +32,7 @@ def with_primary() -> HistoryBuilder:
     return builder.finish(n1=[[1, 56]], n2=[[1, 56]], n3=[[1, 56]])
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("history", "tested", "untested"),
     [
@@ -58,6 +59,7 @@ def test_a_run_passes_only_with_the_codes_that_it_tested(
     assert [reason.split()[1] for reason in verdict.reasons] == untested.split()
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("name", ["lost-write:clustre", "crash:cluster"])
 def test_an_unknown_cause_is_refused(name: str) -> None:
     with pytest.raises(UsageError, match="the codes with a cause are lost-write:application, lost-write:cluster"):

@@ -12,10 +12,8 @@ from onethrone.checker.history import Op
 from onethrone.checker.live.watch import ConvergenceWatch
 from onethrone.harness.results import verdict_file
 from tests.checker.history_builder import HistoryBuilder, good
-from tests.checker.lease_builder import LeaseHistoryBuilder, handover
 from tests.checker.shared_histories import (
     FAST,
-    FAST_LEASE,
     about,
     checked,
     isolated_leader,
@@ -60,23 +58,6 @@ def test_a_violation_that_rests_on_no_timing_counts_at_any_speed(tmp_path: Path)
     builder.drop("read-all", at=8.1)
     builder.read_all("n1", [[1, 3]], at=8.1)
     assert builder.check(tmp_path).violated == ["durability"]
-
-
-def test_an_overlap_is_unconfirmed_in_a_fast_run_and_counts_in_any_other(tmp_path: Path) -> None:
-    assert handover(stops_at=25).check(tmp_path).violated == ["mutual-exclusion"]
-    verdict = handover(stops_at=25, run=FAST_LEASE | {"claimed": ["lease-expiry"]}).check(tmp_path)
-    assert (verdict.valid, {reason.code for reason in verdict.inconclusive}) == ("unknown", {"unconfirmed"})
-    assert [violation.code for violation in verdict.unconfirmed] == ["overlap", "worked-after-expiry"]
-
-
-@pytest.mark.parametrize(("works_at", "valid", "listed"), [(20, True, 0), (40, True, 1), (85, False, 0)])
-def test_a_failover_has_the_users_own_deadline(works_at: float, valid: bool, listed: int, tmp_path: Path) -> None:
-    builder = LeaseHistoryBuilder(run=FAST_LEASE, takeover_s=60)
-    builder.works("n2", 1, 10)
-    builder.kill("n2", 10)
-    builder.works("n3", works_at, 100)
-    verdict = builder.finish(100).check(tmp_path)
-    assert (verdict.valid, len(verdict.fast_misses)) == (valid, listed)
 
 
 def test_a_custom_guarantee_rests_on_timing_unless_it_says_otherwise(tmp_path: Path) -> None:

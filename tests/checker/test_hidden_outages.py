@@ -10,7 +10,7 @@ import pytest
 
 from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
 from tests.checker.history_builder import HistoryBuilder, partition
-from tests.checker.lease_builder import LeaseHistoryBuilder
+from tests.checker.history_edits import answer_with
 from tests.checker.long_histories import answer
 from tests.checker.membership_builder import THREE, Changes
 
@@ -30,12 +30,6 @@ def exit_at(builder: HistoryBuilder, times: Iterable[float], away_s: float = 0.5
         builder.add("n1", "info", "stopped", {"how": "exit", "code": 1} | how, at=at)
         builder.started("n1", at + away_s)
         builder.state("n1", at=at + away_s + 0.3)
-
-
-def answer_with(builder: HistoryBuilder, outcome: Any, fault: str, step: str = "start") -> None:
-    for op in builder.ops:
-        if (op.process, op.type) == ("nemesis", "ok") and (op.value["fault"], op.value["step"]) == (fault, step):
-            op.type = outcome
 
 
 @pytest.mark.parametrize(("exits", "until", "expected"), [([9], 16, "passed"), (OFTEN, 60, "crashed")])
@@ -118,48 +112,3 @@ def test_a_kill_explains_no_abort_of_the_next_process(at: float, expected: str, 
     builder.started("n1", 4.005)
     exit_at(builder, [at], how="signal", code=6)
     assert answer(builder.check(tmp_path)) == expected
-
-
-def idle(until: int) -> LeaseHistoryBuilder:
-    """Nobody works from 10 s on."""
-    builder = LeaseHistoryBuilder(run={"known_limits": []})
-    builder.works("n2", 1, 10)
-    builder.works("n3", until, 260)
-    return builder.finish(260)
-
-
-@pytest.mark.parametrize(("outcome", "expected"), [("ok", "failover-timeout"), ("info", "passed")])
-def test_a_gray_holder_keeps_no_lease_while_it_is_paused(outcome: str, expected: str, tmp_path: Path) -> None:
-    builder = idle(200)
-    builder.effect("clock", [{"clock": ["n2"]}], 5, 199, size={"drift": 0.2})
-    builder.fault("pause", "pause", [{"paused": ["n2"]}], 10.1, 220)
-    answer_with(builder, outcome, "pause")
-    assert answer(builder.check(tmp_path)) == expected
-
-
-@pytest.mark.parametrize("until", [35, 200])
-@pytest.mark.parametrize("code", ["store-unavailable", "uncertain"])
-def test_frequent_faults_hide_no_dead_store_or_crash_loop(code: str, until: int, tmp_path: Path) -> None:
-    builder = idle(until)
-    builder.kill("n2", 10.1, 220)
-    for at in range(12, until - 2, 8):
-        builder.pause("n4", at, at + 1)
-        for host in ("n3", "n4") if code == "uncertain" else ():
-            builder.restart(host, at - 1.5)
-    if code == "store-unavailable":
-        builder.state("n1", at=12)
-        builder.elect("n1", 2, until - 1, "n1")
-    assert answer(builder.check(tmp_path)) == ("passed" if until == 35 else code)
-
-
-@pytest.mark.parametrize(("stores", "effects"), [(1, [{"paused": ["n2"]}]), (0, partition("n2", "n1 n3"))])
-@pytest.mark.parametrize(("until", "expected"), [(35, "passed"), (150, "uncertain")])
-def test_a_fault_that_may_have_ended_acquits_no_overlap(
-    stores: int, effects: Any, until: int, expected: str, tmp_path: Path
-) -> None:
-    builder = LeaseHistoryBuilder(stores)
-    builder.works("n2", 1, until)
-    builder.works("n3", 20, 200)
-    builder.fault("f1", "fault", effects, 10, 30)
-    answer_with(builder, "info", "f1", "stop")
-    assert answer(builder.finish(200).check(tmp_path)) == expected

@@ -13,6 +13,7 @@ from onethrone.checker.history import History, HistoryError
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.model.results import format_duration, seconds
 from onethrone.checker.verdict import Verdict, check
+from tests.support.cases import marking
 
 FOLDER = Path(__file__).parent.parent / "histories"
 HISTORIES = sorted(FOLDER.glob("*.jsonl"))
@@ -24,7 +25,7 @@ def expected_verdict(path: Path) -> dict[str, Any]:
 
 
 def named(*prefixes: str) -> list[Any]:
-    return [pytest.param(p, id=p.stem) for p in HISTORIES if p.stem.startswith(prefixes)]
+    return marking((p for p in HISTORIES if p.stem.startswith(prefixes)), pytest.mark.needs_plugins, "bad-ineligible")
 
 
 def violated(verdict: Verdict) -> set[str]:
@@ -84,6 +85,7 @@ def test_a_bad_history_is_found_by_exactly_the_guarantee_that_it_violates(path: 
     assert violated(check(path)) == {guarantee}
 
 
+@pytest.mark.needs_plugins
 def test_every_guarantee_has_a_bad_history() -> None:
     guarantees = {guarantee for path in HISTORIES for guarantee in expected_verdict(path).get("violated", [])}
     assert guarantees == catalog.cluster_guarantees_of(AMONG_SERVERS).keys() - {"stability"}  # It only warns.

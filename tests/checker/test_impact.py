@@ -29,6 +29,7 @@ def sentences(*violations: ViolationRecord, words: Vocabulary = ZAB) -> list[str
     return [impact.text for impact in impact_of(violations, results(*violations), words)]
 
 
+@pytest.mark.needs_plugins
 def test_every_code_has_a_sentence_and_they_are_in_the_order_of_severity() -> None:
     codes = list(catalog.violation_types())
     severities = [kind.severity for kind in catalog.violation_types().values()]

@@ -12,6 +12,7 @@ from onethrone.nemesis.faults import FAULT_TYPES
 from tests.checker.history_builder import good
 
 
+@pytest.mark.needs_plugins
 def test_the_checker_knows_every_fault_type_that_changes_members() -> None:
     assert set(MEMBERSHIP_FAULT_TYPES) == {
         name for name, fault_type in FAULT_TYPES.items() if fault_type.changes_members

@@ -13,38 +13,14 @@ from onethrone.checker.model.results import VIOLATIONS_MAX, ViolationRecord
 from onethrone.checker.verdict import check
 from onethrone.checker.violations.impact import to_list
 from onethrone.harness.report.conclusion import conclusion
-from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
 from tests.checker.history_builder import HistoryBuilder, good
-from tests.checker.lease_builder import LeaseHistoryBuilder
 from tests.checker.split_brain import KEPT, enforcing, split_brain
 
 
 def lossy(folder: Path, run: dict[str, Any] | None = None) -> Path:
     """Writes the history of a primary that lost 20 writes in a split brain, and returns its path."""
     return split_brain(run).finish(n1=KEPT, n2=KEPT).write(folder / "history.jsonl")
-
-
-def paused_leader(old_token: int | None, new_token: int | None) -> LeaseHistoryBuilder:
-    """n2 is paused from 10 to 40 s, and then works for five more seconds, although n3 has taken over."""
-    builder = LeaseHistoryBuilder()
-    builder.works("n2", 1, 10, old_token)
-    builder.pause("n2", 10.1, 40)
-    builder.works("n2", 40, 45, old_token)
-    builder.works("n3", 20, 90, new_token)
-    return builder.finish(90)
-
-
-@pytest.mark.parametrize(("resumed_with", "level"), [(2, "statistic"), (1, "warning")])
-def test_a_leader_that_wakes_up_with_its_old_token_is_fenced_on_a_volatile_lock_service(
-    resumed_with: int, level: str, tmp_path: Path
-) -> None:
-    builder = LeaseHistoryBuilder(volatile=True)
-    builder.works("n2", 1, 10, 2)
-    builder.pause("n2", 10.1, 40)
-    builder.works("n2", 40, 42, resumed_with)
-    builder.works("n3", 20, 90, 3)
-    assert [overlap.level for overlap in allowed_overlaps(builder.finish(90).check(tmp_path))] == [level]
 
 
 @pytest.mark.parametrize(
@@ -110,18 +86,6 @@ def test_an_outage_that_may_have_been_too_long_cannot_pass_a_run_that_fails_on_i
     assert any("did not agree on a leader" in reason for reason in verdict.reasons) is counts
 
 
-@pytest.mark.parametrize(
-    ("tokens", "level"), [((None, None), "warning"), ((None, 2), "warning"), ((1, 2), "statistic")]
-)
-def test_an_overlap_after_a_pause_is_a_warning_unless_it_is_fenced(
-    tokens: tuple[int | None, int | None], level: str, tmp_path: Path
-) -> None:
-    verdict = paused_leader(*tokens).check(tmp_path)
-    assert (verdict.valid, [overlap.level for overlap in allowed_overlaps(verdict)]) == (True, [level])
-    assert "n2 and n3 were both leader for 4.8" in verdict.summary
-    assert "fencing token" in verdict.summary
-
-
 @pytest.mark.parametrize(("fail_on", "outcome"), [((), "warnings"), (("two-primaries",), "inconclusive")])
 def test_a_promoted_warning_that_short_timeouts_can_cause_must_be_confirmed(
     fail_on: tuple[str, ...], outcome: str, tmp_path: Path
@@ -149,6 +113,7 @@ def test_a_long_list_of_findings_keeps_the_worst_of_each_code() -> None:
     assert to_list([*late, *early]) == [*early[:-2], *late]
 
 
+@pytest.mark.needs_plugins
 def test_the_headline_names_the_old_primary_that_did_not_step_down() -> None:
     path = Path(__file__).parents[1] / "snapshots/inputs/histories/old-primary-never-demotes-without-rewind.jsonl.gz"
     assert "two leaders for 3 min 8 s, because the old leader, n1, did not step down" in conclusion(path, check(path))

@@ -12,9 +12,13 @@ from tests.checker.comparison import GENERATORS, checked, compare, compare_file,
 from tests.checker.referee.answers import PASSED, VIOLATED, Answer
 from tests.checker.referee.case import read
 from tests.checker.referee.trial import CHECKS, LEASE_CHECKS, referee_answers
+from tests.support.cases import marking
 
 HERE = Path(__file__).parent
 STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
+WELL_FORMED = [path for path in STORED if not path.stem.startswith("malformed")]
+OF_PLUGINS = ("bad-ineligible", "explained-overlap", "higher-token", "lease-", "truncated-lease", "work-reports")
+"""How the names of the stored histories start that only a plug-in can check."""
 SEEDS = {"servers": 70, "members": 15, "leases": 50, "recoveries": 40, "primaries": 60}
 PLANTED = {
     "the failover deadline is endless": ("servers", "model.schema.RunOp.convergence_ns", 10**15),
@@ -41,6 +45,7 @@ Answers = dict[Path, dict[str, Answer]]
 
 @pytest.fixture(scope="module")
 def answers(tmp_path_factory: pytest.TempPathFactory) -> Answers:
+    """All of its tests run with the plug-ins, so that these slow answers are computed only once."""
     folder, found = tmp_path_factory.mktemp("referee"), {}
     for histories, seeds in SEEDS.items():
         for seed in range(seeds):
@@ -54,12 +59,14 @@ def disagreements(answers: Answers, histories: str) -> Iterator[str]:
     return (f"{path.stem}: {kind}" for path in paths for kind in differences(checked(path), answers[path]))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("histories", SEEDS)
 def test_they_agree_on_random_histories(histories: str, answers: Answers) -> None:
     assert list(disagreements(answers, histories)) == []
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("seed", [22185, 24655, 24852])
 def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) -> None:
     """The winner of a race is isolated; a replica must settle again; a primary is lost twice within one poll."""
@@ -88,13 +95,16 @@ def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) ->
         pytest.param("members", 53192, id="an exit is dated before its server rejoined"),
         pytest.param("members", 8000229, id="a disk reading arrives after the request to empty that disk"),
         pytest.param("recoveries", 146, id="the host of an observer has a problem"),
-        pytest.param("leases", 10090, id="a lower token appears without a new request"),
+        pytest.param(
+            "leases", 10090, id="a lower token appears without a new request", marks=pytest.mark.needs_plugins
+        ),
     ],
 )
 def test_they_agree_on_rare_histories(histories: str, seed: int, tmp_path: Path) -> None:
     assert compare(GENERATORS[histories](seed), tmp_path / "history.jsonl")[1] == []
 
 
+@pytest.mark.needs_plugins
 def test_a_correct_primary_has_only_the_costs_of_its_settings(answers: Answers) -> None:
     harmless = {"lost-write", "two-primaries", "did-not-rejoin", "outcome"}
     for path in (path for path in answers if path.stem.startswith("primaries")):
@@ -106,6 +116,7 @@ def test_a_correct_primary_has_only_the_costs_of_its_settings(answers: Answers) 
             ] == []
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_most_answers_are_exact(answers: Answers) -> None:
     given = {name: [of[name] for of in answers.values() if name in of] for name in CHECKS | LEASE_CHECKS}
@@ -113,12 +124,14 @@ def test_most_answers_are_exact(answers: Answers) -> None:
     assert mean(shares.values()) > 0.75, shares
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_it_reports_violations_of_each_guarantee(answers: Answers) -> None:
     given = [*answers.values(), *(referee_answers(path) for path in STORED if path.stem.startswith("bad-"))]
     assert [name for name in CHECKS | LEASE_CHECKS if all(of.get(name) != VIOLATED for of in given)] == []
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("change", PLANTED)
 def test_the_referee_notices_that(change: str, answers: Answers, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,6 +141,6 @@ def test_the_referee_notices_that(change: str, answers: Answers, monkeypatch: py
     assert any(disagreements(answers, histories))
 
 
-@pytest.mark.parametrize("path", [pytest.param(p, id=p.stem) for p in STORED if not p.stem.startswith("malformed")])
+@pytest.mark.parametrize("path", marking(WELL_FORMED, pytest.mark.needs_plugins, *OF_PLUGINS))
 def test_they_agree_on_the_stored_histories(path: Path) -> None:
     assert compare_file(path)[1] == []

@@ -112,6 +112,7 @@ def test_a_refusal_may_only_seem_to_be_late(busy: str, error_s: int, outcome: st
     assert builder.finish().check(tmp_path).outcome == outcome
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_run_of_patroni_passes_only_because_of_its_refusals(tmp_path: Path) -> None:
     """The schedule lies next to the recording."""

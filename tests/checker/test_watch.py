@@ -42,6 +42,7 @@ def test_an_election_on_slow_links_gets_its_time_but_no_deadline(elected_s: floa
     assert ending(builder, 2.0) == (CONVERGED, about(end_s))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(("back_at", "end_s"), [(30, 30.6), (99, 15 + 66)])
 def test_the_application_gets_its_time_to_find_a_new_primary(back_at: int, end_s: float) -> None:

@@ -152,6 +152,7 @@ def test_a_fault_type_that_is_gone_is_refused_by_name() -> None:
     assert raised.value.field == "type"
 
 
+@pytest.mark.needs_plugins
 def test_fault_types_that_spoil_each_other_are_not_in_one_run() -> None:
     spoiling = {"power-cut", "host-clock", "disk-full", "disk-slow", "disk-failing"}
     assert conflicts(["kill", "power-cut", "clock"]) == conflicts(FAULT_TYPES.keys() - spoiling) == []
@@ -161,6 +162,7 @@ def test_fault_types_that_spoil_each_other_are_not_in_one_run() -> None:
     ]
 
 
+@pytest.mark.needs_plugins
 def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
     assert {name for name, backend in BACKENDS.items() if not backend.test} == {
         "nft",
@@ -188,6 +190,7 @@ def test_every_fault_type_says_what_it_does_and_names_an_capability_that_hosts_a
     assert all(fault_type.doc.endswith(".") for fault_type in FAULT_TYPES.values())
 
 
+@pytest.mark.needs_plugins
 def test_every_fault_type_has_its_action_its_fault_model_and_an_effect_that_the_checkers_know() -> None:
     require_actions(FAULT_TYPES.values(), installed())
     assert {fault_type.simulation for fault_type in FAULT_TYPES.values()} <= {"", *fault_models()}

@@ -125,6 +125,7 @@ def test_a_scenario_is_one_function_and_only_runs_with_its_plugin() -> None:
         assert "restart-of-all" in names(generator.generate(1, FULL._replace(plugins=("restarts",)), 400.0))
 
 
+@pytest.mark.needs_plugins
 def test_each_plugin_declares_the_names_of_its_scenarios_and_targets() -> None:
     for _, declared in SCENARIO_SETS.installed():
         assert list(declared.scenarios) == list(declared.load().scenarios)

@@ -120,6 +120,7 @@ def stored() -> Iterator[tuple[str, Ops]]:
             yield path.name, [json.loads(line) for line in lines]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("histories", [generated, stored])
 def test_an_uncertainty_never_turns_a_failure_into_a_pass(
@@ -130,6 +131,7 @@ def test_an_uncertainty_never_turns_a_failure_into_a_pass(
     assert Counter(results.values())["inconclusive"] >= 5, "the uncertainties must be large enough to matter"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("name", ["replica-with-a-clock-error", "failover-undone-beside-a-failed-step"])
 def test_a_history_that_once_passed_thanks_to_an_uncertainty(name: str) -> None:
     assert check(ROOT / f"tests/checker/recorded/{name}.jsonl.gz").valid is not True

@@ -21,6 +21,7 @@ from tests.checker.comparison import GENERATORS
 from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.long_histories import EVERYONE, checked, led
 from tests.checker.primary_builder import LOCK, PrimaryHistoryBuilder
+from tests.support.cases import marking
 from tests.support.paths import ROOT
 
 
@@ -89,7 +90,7 @@ def test_the_rounded_numbers_add_up(lengths_ns: list[int], left_ns: int) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", GENERATORS)
+@pytest.mark.parametrize("kind", marking(GENERATORS, pytest.mark.needs_plugins, "leases", "primaries"))
 def test_the_sum_leads_to_the_outcome_in_random_histories(kind: str, tmp_path: Path) -> None:
     outcomes = set()
     for seed in range(15):
@@ -108,6 +109,7 @@ def test_the_sum_leads_to_the_outcome_in_random_histories(kind: str, tmp_path: P
     assert len(outcomes) > 1
 
 
+@pytest.mark.needs_plugins
 def test_the_table_has_every_rule_once() -> None:
     sources = "".join(path.read_text() for folder in ("checker", "plugins") for path in (ROOT / folder).rglob("*.py"))
     names = sorted(set(re.findall(r'GapRule\(\s+name="([^"]+)"', sources)))

@@ -6,17 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.checker.history_builder import HistoryBuilder, delay_ok
-from tests.checker.lease_builder import LeaseHistoryBuilder
+from tests.checker.history_builder import delay_ok
+from tests.checker.history_edits import blur_restarts
 from tests.checker.long_histories import answer, checked, led
-
-SECOND = 10**9
-
-
-def blur_restarts(builder: HistoryBuilder, error_s: int) -> None:
-    for op in builder.ops:
-        if op.f in ("started", "state") and 24 * SECOND <= op.time < 25 * SECOND:
-            op.time_error = error_s * SECOND
 
 
 @pytest.mark.parametrize(
@@ -39,17 +31,6 @@ def test_the_head_start_of_a_member(follows_at: int, delay_s: int, error_s: int,
     delay_ok(builder, 24, delay_s)
     blur_restarts(builder, error_s)
     assert answer(checked(builder, tmp_path, epoch=1)) == outcome
-
-
-@pytest.mark.parametrize(("works_at", "outcome"), [(39, "passed"), (43, "inconclusive"), (45, "failed")])
-def test_the_boot_of_a_candidate(works_at: int, outcome: str, tmp_path: Path) -> None:
-    builder = LeaseHistoryBuilder()
-    builder.works("n2", 1, 9.8)
-    for host in builder.candidates:
-        builder.kill(host, 10, 24)
-    builder.works("n3", works_at, 90, lead=True)
-    blur_restarts(builder, 2)
-    assert builder.finish(90).check(tmp_path).outcome == outcome
 
 
 @pytest.mark.parametrize(

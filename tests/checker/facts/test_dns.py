@@ -11,24 +11,11 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.live.watch import DEADLINE_PASSED, ConvergenceWatch
 from onethrone.harness.report.explanation import explanation_of
 from tests.checker.gray_histories import DEADLINES, outage
-from tests.checker.history_builder import HistoryBuilder, partition
-from tests.checker.lease_builder import LeaseHistoryBuilder
+from tests.checker.history_builder import partition
+from tests.checker.history_edits import TIMES, add_dns_fault
 
 ALL = ["n1", "n2", "n3"]
 EVERYBODY = dict.fromkeys(ALL, ALL)
-TIMES = {"timeout_s": 10, "cache_s": 30, "negative_cache_s": 4}
-
-
-def add_dns_fault(
-    builder: HistoryBuilder, asks: dict[str, list[str]], begin: float, end: float, answer: str = "nxdomain", **more: Any
-) -> None:
-    """`affected` has each host's count of lookups, `down` the hosts that move, `fields` the rest of `lookups`."""
-    names = {f"{host}.lab": host for hosts in asks.values() for host in hosts}
-    lookups = {"answer": answer, "names": names, **more.pop("fields", {})}
-    affected, down = dict.fromkeys(asks, 3) | more.pop("affected", {}), more.pop("down", [])
-    effects = [{"names": asks}, {"down": down}]
-    builder.fault("f1", "dns", effects, begin, end, hosts=list(asks), lookups=lookups, moved=down, **more)
-    builder.entries[-1][2].value["evidence"] = {host: {"lookups": count} for host, count in affected.items()}
 
 
 @pytest.mark.parametrize(
@@ -212,21 +199,6 @@ def test_writes_have_the_allowance_too(until: int, violated: list[str], tmp_path
     verdict = builder.check(tmp_path)
     assert verdict.violated == violated
     assert [one.code for one in verdict.dns_outages] == ([] if violated else ["not-serving"])
-
-
-@pytest.mark.parametrize(
-    ("askers", "works_at", "violated"), [("n3 n4", 68, []), ("n3 n4", 71, ["failover"]), ("n3", 68, ["failover"])]
-)
-def test_candidates_that_look_up_the_store(askers: str, works_at: int, violated: list[str], tmp_path: Path) -> None:
-    """From 30 s: the deadline is 15 s, the negative cache 4 s, and the clients back off for the fault's 21 s."""
-    builder = LeaseHistoryBuilder(run={"lookup_times": TIMES, "known_limits": []})
-    builder.works("n2", 1, 10)
-    add_dns_fault(builder, {host: ["n1"] for host in askers.split()}, 9, 30)
-    builder.kill("n2", 10.1, 100)
-    builder.works("n3", works_at, 120)
-    verdict = builder.finish(120).check(tmp_path)
-    assert verdict.violated == violated
-    assert "got NXDOMAIN for n1.lab" in verdict.summary
 
 
 def test_a_wait_of_the_nemesis_lasts_through_the_allowance() -> None:

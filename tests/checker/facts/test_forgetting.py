@@ -10,13 +10,11 @@ import pytest
 
 from onethrone.checker.guarantees import custom
 from onethrone.checker.verdict import Verdict, check
-from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from tests.checker.forgetful import (
     Forgetful,
     elected_by_a_wiped_server,
     wiped_follower,
 )
-from tests.checker.lease_builder import LeaseHistoryBuilder
 
 WITHOUT_2 = [[1, 1], [3, 3]]
 
@@ -489,22 +487,3 @@ def test_a_reported_vote_shows_who_cannot_have_elected_the_second_leader(
     for host in ("n5", voter):
         builder.follow(host, "n1", 2, at=1.7).value["granted"] = {"epoch": 2, "to": 1}
     assert outcome(builder.finish(6).check(tmp_path)) == expected
-
-
-@pytest.mark.parametrize(("stores", "allowances"), [(1, ["store-lost-data"]), (3, [])])
-def test_a_wiped_store_explains_an_overlap_only_if_it_may_have_lost_the_lease(
-    tmp_path: Path, stores: int, allowances: list[str]
-) -> None:
-    builder = LeaseHistoryBuilder(stores)
-    wiped, (old, new, _) = builder.stores[-1], builder.candidates
-    builder.works(old, 1, 25)
-    builder.effect("wipe", [{"down": [wiped]}, {"data": [wiped]}], 15, 16)
-    builder.restart(wiped, 16.1)
-    if stores == 1:
-        builder.elect("n1", 1, at=17, voters="n1")
-    else:
-        builder.follow(wiped, "n1", 1, at=17)
-    builder.works(new, 20, 90)
-    verdict = check(builder.finish(90).write(tmp_path / "history.jsonl"))
-    assert [limit.explained_by for limit in allowed_overlaps(verdict)] == allowances
-    assert bool(verdict.violations) is not bool(allowances)

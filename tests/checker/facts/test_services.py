@@ -11,7 +11,6 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.outputs.page import write_report
 from tests.checker.gray_histories import outage
 from tests.checker.history_builder import HistoryBuilder, good, partition
-from tests.checker.lease_builder import LeaseHistoryBuilder
 
 RAN = {"store": {"host": "n4"}}
 EXITED = {"store": {"host": "n4", "exits": 2, "restarted": True, "last_line": "out of memory"}}
@@ -126,16 +125,6 @@ def test_an_exit_explains_nothing_that_came_before_it(
     builder.add("controller", "info", "service-exited", {"service": "store"}, at=exits_at)
     builder.entries = [entry for entry in builder.entries if not (is_truncated and entry[2].f == "end")]
     assert sorted(builder.check(tmp_path).violated) == violated
-
-
-@pytest.mark.parametrize(("exits_at", "violated"), [(12, []), (60, ["failover"])])
-def test_the_same_holds_for_a_failover(exits_at: int, violated: list[str], tmp_path: Path) -> None:
-    builder = LeaseHistoryBuilder()
-    builder.works("n2", 1, 10)
-    builder.kill("n2", 10.1, 100)
-    builder.add("controller", "info", "service-exited", {"service": "proxy"}, at=exits_at)
-    builder.works("n3", 70, 120)
-    assert builder.finish(120).check(tmp_path).violated == violated
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,7 @@ def is_undone(builder: PrimaryHistoryBuilder, folder: Path, successor: str = "n1
     return "failover-undone" in [warning.code for warning in builder.finish().check(folder).warnings]
 
 
+@pytest.mark.needs_plugins
 def test_sentinels_with_a_planted_bug_go_back_twice() -> None:
     verdict = check(Path(__file__).parents[1] / "recorded" / "failover-undone.jsonl.gz")
     assert [one.time // 10**9 for one in verdict.warnings if one.code == "failover-undone"] == [45, 81]

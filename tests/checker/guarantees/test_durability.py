@@ -41,6 +41,7 @@ def test_a_create_may_be_answered_again_with_what_does_not_contradict(answers: l
     assert ("durability" in builder.check(tmp_path).violated) is ("ok" in answers)
 
 
+@pytest.mark.needs_plugins
 def test_a_value_that_an_application_wrote_is_not_garbage(tmp_path: Path) -> None:
     builder = good()
     builder.add(2_000_000, "invoke", "app-write", 700_000_001, at=3.4, via="app")

@@ -11,8 +11,7 @@ import pytest
 
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.conclusion import conclusion
-from onethrone.harness.report.events.evidence import RunEvidence
-from onethrone.harness.report.explanation import explain_violation, explanation_of
+from onethrone.harness.report.explanation import explanation_of
 from onethrone.harness.report.outputs.page import write_report
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 from tests.checker.split_brain import KEPT, enforcing, split_brain
@@ -197,22 +196,6 @@ def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path
     builder.add(9, "ok", "create", 50, at=29.6, via="proxy")
     (violation,) = builder.finish(n1=KEPT, n2=KEPT).check(tmp_path).violations
     assert (violation.numbers["lost"], violation.numbers["last"]) == (21, 29)
-
-
-@pytest.mark.parametrize(("until", "servers", "is_named"), [(62, "ok", True), (18, "ok", False), (30, "fail", False)])
-def test_an_application_that_does_not_find_the_primary_is_a_warning(
-    until: int, servers: str, is_named: bool, tmp_path: Path
-) -> None:
-    builder = PrimaryHistoryBuilder()
-    builder.writes("n1", 10, 10, until, servers)
-    for second in range(1, 62):
-        builder.add(9, "invoke", "create", 100 + second, at=second, via="proxy")
-        builder.add(9, "fail" if 10 <= second < until else "ok", "create", 100 + second, at=second + 0.1, via="proxy")
-    slow = [warning for warning in builder.finish().check(tmp_path).warnings if warning.code == "slow-reconnect"]
-    assert [round(warning.numbers["duration_s"]) for warning in slow] == ([51] if is_named else [])
-    for warning in slow:
-        explanation = explain_violation(RunEvidence.of(builder.ops, [warning]), warning)
-        assert "to proxy" in str(explanation)
 
 
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])

@@ -9,7 +9,7 @@ import pytest
 
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.history_builder import HistoryBuilder, good, partition
-from tests.checker.lease_builder import LeaseHistoryBuilder, handover
+from tests.checker.lease_builder import handover
 
 Faults = list[tuple[str, list[dict[str, Any]]]]
 SLOW_LEADER = ("cpu-throttle", [{"cpu": ["n3"]}])
@@ -55,6 +55,7 @@ def test_a_fault_must_take_the_leader_away(faults: Faults, winner: str, failover
     assert (chosen.valid, "no failover was tested" in chosen.headline) == (True, not failovers)
 
 
+@pytest.mark.needs_plugins
 def test_a_fault_that_was_not_verified_makes_no_failover(tmp_path: Path) -> None:
     for builder in (good(), handover()):
         assert checked(builder, tmp_path).failovers == 1
@@ -65,21 +66,13 @@ def test_a_fault_that_was_not_verified_makes_no_failover(tmp_path: Path) -> None
         assert (verdict.failovers, verdict.valid_in_campaign) == (0, "unknown")
 
 
+@pytest.mark.needs_plugins
 def test_a_failover_without_a_deadline_counts_only_for_a_lease(tmp_path: Path) -> None:
     lease = checked(handover(run={"default_faults": True, "unjudged": ["failover"]}), tmp_path)
     assert (lease.valid, lease.failovers) == (True, 1)
     verdict = checked(good(default_faults=True, unjudged=["convergence"]), tmp_path)
     assert (verdict.valid, verdict.to_dict()["failovers"]) == ("unknown", 0)
     assert "--failover-deadline" in verdict.headline
-
-
-@pytest.mark.parametrize(("victim", "at", "valid"), [("n2", 10, True), ("n4", 10, "unknown"), ("n2", 30, "unknown")])
-def test_a_lease_that_is_handed_over_freely_is_no_failover(victim: str, at: int, valid: Any, tmp_path: Path) -> None:
-    builder = LeaseHistoryBuilder(run={"default_faults": True})
-    builder.works("n2", 1, 17)
-    builder.isolate(victim, at, at + 30)
-    builder.works("n3", 20, 90)
-    assert checked(builder.finish(90), tmp_path).valid == valid
 
 
 def test_the_headline_names_the_services_of_the_members(tmp_path: Path) -> None:

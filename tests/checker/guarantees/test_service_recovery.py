@@ -41,6 +41,7 @@ def test_only_a_check_that_fails_after_the_deadline_is_proof(
     assert findings(builder, tmp_path) == expected
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     "run",
     [{"has_leader": False}, {"applications": {"shop": {"kind": "http", "host": "api"}}}],

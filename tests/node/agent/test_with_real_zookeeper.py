@@ -19,7 +19,7 @@ from onethrone.harness.workloads.interface import OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.support.ensembles import SETTINGS, Servers
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs_plugins]
 
 OURS, ZOOKEEPER = "onethrone", "zookeeper"
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.ensembles import Servers
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs_plugins]
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from onethrone.extension import installed
 from tests.support.injectors import DEADLINE_S, DIRECTORY, Ensemble, ensemble, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -119,13 +118,7 @@ def test_the_kernel_of_a_killed_server_closes_its_connections(two: Ensemble) -> 
         pytest.param(7001, "kill", False, id="host-kill"),
         pytest.param(7002, "power-off", False, id="power-cut"),
         # Last, because an attached server outlives its test.
-        pytest.param(
-            7003,
-            "kill",
-            True,
-            id="attached",
-            marks=pytest.mark.skipif("attach" not in installed(), reason="needs the plug-in"),
-        ),
+        pytest.param(7003, "kill", True, id="attached", marks=pytest.mark.needs_plugins),
     ],
 )
 def test_peers_of_a_dead_host_hear_nothing_until_they_send(two: Ensemble, port: int, do: str, attached: bool) -> None:

@@ -1,0 +1,61 @@
+"""The ledger of writes, on recordings of real runs that once got wrong counts or the wrong culprit."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.model.levels import WarningPolicy
+from onethrone.checker.verdict import check
+from onethrone.harness.report.conclusion import conclusion
+from tests.support.paths import TESTS
+
+RECORDED = TESTS / "checker/recorded"
+
+
+SWALLOWED = RECORDED / "swallowed-errors.jsonl.gz"
+"""Redis loses 363 writes in a partition, during which a client acknowledges 8 writes that had failed."""
+
+
+ON_ETCD = RECORDED / "two-applications-on-etcd.jsonl.gz"
+"""The background writer of `queue` dies at its first error, and `graphql` reports errors with the status 200."""
+
+
+STALLED = RECORDED / "stalled-consumer.jsonl.gz"
+"""The consumer of a Redis list stops for good in the first failover."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fail_on", "accept"), [("lost-write", "lost-write:cluster"), ("application-lost-write", "lost-write")]
+)
+def test_losses_that_only_coincide_with_the_clusters_are_not_accepted_with_them(fail_on: str, accept: str) -> None:
+    verdict = check(SWALLOWED, policy=WarningPolicy((fail_on,), (accept, "two-primaries")))
+    assert [counts.lost_by for counts in verdict.writes] == [{"cluster": 363}, {"unknown": 8}]
+    assert [violation.service for violation in verdict.violations] == ["swallow"]
+    assert "Cause unknown" in verdict.violations[0].message
+    # The client only seemed to work again after 1.0 s. The cluster needed longer.
+    assert "recovered in" not in verdict.summary
+
+
+@pytest.mark.slow
+def test_fail_on_lost_write_covers_the_writes_of_an_application() -> None:
+    for fail_on, failing in [((), {"queue"}), (("lost-write",), {"queue", "graphql"})]:
+        assert {one.service for one in check(ON_ETCD, policy=WarningPolicy(fail_on)).violations} == failing
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("path", "name"), [(ON_ETCD, "queue"), (STALLED, "app")])
+def test_a_loss_has_one_count_and_its_first_and_last_time(path: Path, name: str) -> None:
+    *writes, final = (op for op in read(path) if op.via == name and op.type == "ok")
+    listed = {value for first, last in final.value["values"] for value in range(first, last + 1)}
+    lost = [op for op in writes if op.value not in listed]
+    verdict = check(path, policy=WarningPolicy())
+    (finding,) = (one for one in verdict.findings if (one.service, one.code) == (name, "lost-write"))
+    assert f"from {lost[0].time / 1e9:.1f} s to {lost[-1].time / 1e9:.1f} s" in finding.message
+    text = " ".join(f"{conclusion(path, verdict)} {finding.message}".split())
+    assert set(re.findall(rf"(\d+) of {len(writes)} acknowledged", text)) == {str(len(lost))}
+    assert re.findall(rf"{name} got .*?; (\d+) acknowledged writes lost", text) == [str(len(lost))]
