@@ -58,7 +58,7 @@ clean: ## Remove the virtual environment, builds and caches
 ##@ Test the tests
 
 COVERAGE_FLOOR := 88
-FOLDERS = $(shell $(BIN)/python -c 'import onethrone; print(*onethrone._FOLDERS)')
+FOLDERS = $(shell $(BIN)/python -c 'import onethrone; print(*onethrone.FOLDERS)')
 PACKAGES = $(FOLDERS) $(patsubst %/__init__.py,%,$(wildcard $(FOLDERS:%=%/*/__init__.py))) onethrone
 
 coverage: PYTEST = $(BIN)/coverage run -m pytest $(PYTEST_ARGS)

@@ -9,7 +9,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 class RequireLinks(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        for name in runpy.run_path(f"{self.root}/onethrone/__init__.py")["_FOLDERS"]:
+        for name in runpy.run_path(f"{self.root}/onethrone/__init__.py")["FOLDERS"]:
             if not Path(self.root, "onethrone", name, "__init__.py").is_file():
                 self.app.abort(
                     f"onethrone/{name} must be a symbolic link to ../{name}, and is not in this checkout: "

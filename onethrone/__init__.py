@@ -25,7 +25,7 @@ PYTEST_DONT_REWRITE: otherwise pytest warns if a program imports this package be
 # Import nothing here: a lab's supervisor loads this file without site-packages, and every command waits for it.
 TYPE_CHECKING = False
 
-_FOLDERS = ("checker", "harness", "nemesis", "node", "plugins")
+FOLDERS = ("checker", "harness", "nemesis", "node", "plugins")
 """The folders at the top of the repository that are linked into this package. The build and the tests use this list."""
 
 _MODULES = {

@@ -11,7 +11,7 @@ import onethrone.plugins
 
 TESTS = Path(__file__).parent
 MARKER = "needs_plugins"
-_CORE_FOLDERS = tuple(f"{TESTS / folder}/" for folder in (*onethrone._FOLDERS, "api") if folder != "plugins")
+_CORE_FOLDERS = tuple(f"{TESTS / folder}/" for folder in (*onethrone.FOLDERS, "api") if folder != "plugins")
 
 
 def part_of(item: pytest.Item) -> str:

@@ -101,7 +101,9 @@ def _load(plugins: Iterable[str]) -> list[OptionSteps]:
 
 def steps_for(options: OptionValues, plan: Plan | None = None, plan_file: Path | None = None) -> list[OptionSteps]:
     """Returns the steps of the plug-ins that the options, the plan, or the files next to it call for."""
-    plugins = [*plugins_reading(options), *(named_plugins(plan) if plan else ())]
+    plugins = list(plugins_reading(options))
+    if plan:
+        plugins += named_plugins(plan)
     for plugin, planning in _PLANNING.installed():
         if plan_file and planning.file and (plan_file.parent / planning.file).is_file():
             plugins.append(plugin)

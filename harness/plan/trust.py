@@ -367,7 +367,9 @@ def _consent(document: dict[str, Any]) -> dict[str, Any]:
 def _values_at(tables: list[Any], dotted_key: str) -> list[Any]:
     values = tables
     for name in dotted_key.split("."):
-        items = [item for value in values for item in (value if isinstance(value, list) else [value])]
+        items = []
+        for value in values:
+            items += value if isinstance(value, list) else [value]
         values = [item[name] for item in items if isinstance(item, dict) and name in item]
     return values
 

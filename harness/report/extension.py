@@ -167,8 +167,9 @@ REPORT: ExtensionPoint[_DeclaresPage] = ExtensionPoint("report")
 
 def page_extensions(history: Path, verdict: Verdict) -> list[PageExtension]:
     """Creates the extensions for one report on a run's folder or a history file. Raises PluginError."""
-    run = run_of(history)
-    plugins = {*verdict.plugins, *(run.plugins if run else ())}
+    plugins = set(verdict.plugins)
+    if run := run_of(history):
+        plugins.update(run.plugins)
     if folder := run_folder(history):
         plugins |= {name for name, one in REPORT.installed() if one.file and os.path.exists(folder / one.file)}
     return [declared.page()(history, verdict) for declared in REPORT.of(plugins) if declared.page]

@@ -105,7 +105,7 @@ class RemoteReply(msgspec.Struct):
 def code_digest() -> bytes:
     """Returns a hash of Onethrone's source files, to check that two machines have the same version."""
     package, digest = Path(onethrone.__path__[0]), hashlib.sha256()
-    for part in onethrone._FOLDERS:
+    for part in onethrone.FOLDERS:
         for path in sorted(path for pattern in ("*.py", "*.toml") for path in (package / part).rglob(pattern)):
             digest.update(path.read_bytes())
     return digest.digest()

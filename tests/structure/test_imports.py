@@ -79,7 +79,8 @@ def imports_of_core(graph: grimp.ImportGraph, imports: Imports) -> Imports:
 
 def test_plug_ins_import_only_the_documented_modules_of_the_core(imports_of_core: Imports) -> None:
     public = {"onethrone", *documented_modules()}
-    assert [(module, other) for module, other in imports_of_core if other not in public] == []
+    unlisted = {other: module for module, other in imports_of_core if other not in public}
+    assert not unlisted, f"docs/public-modules.md lacks these, each shown with one importer: {unlisted}"
 
 
 def test_no_documented_module_is_stale_private_or_repeated(imports_of_core: Imports) -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import onethrone
 
-PRODUCT = onethrone._FOLDERS
+PRODUCT = onethrone.FOLDERS
 CORE = tuple(folder for folder in PRODUCT if folder != "plugins")
 ROOT = Path(__file__).parents[2]  # not resolved, because tools/without-plugins runs in a copy made of links
 TESTS = ROOT / "tests"

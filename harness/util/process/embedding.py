@@ -46,7 +46,8 @@ def notify(text: str) -> None:
 
 def warn_caller(message: str, category: type[Warning]) -> None:
     """Issues a warning for the first caller outside Onethrone, where Python and pytest show it."""
+    package = __name__.partition(".")[0]
     frame, level = sys._getframe(), 1
-    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == "onethrone":
+    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == package:
         frame, level = frame.f_back, level + 1
     warnings.warn(message, category, stacklevel=level)
