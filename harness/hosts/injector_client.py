@@ -44,6 +44,7 @@ from onethrone.harness.hosts.reboots import BootClock
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.util.process import signals
+from onethrone.nemesis.injector import ARCHIVE
 from onethrone.nemesis.injector.deadlines import DeadlineScale
 from onethrone.nemesis.injector.file_streams import READ_PERIOD_S
 from onethrone.nemesis.injector.relay import NO_INJECTOR
@@ -55,7 +56,6 @@ Line = str | dict[str, str]
 OnLines = Callable[[str, str, list[Line]], None]
 OnEvent = Callable[[str, dict[str, Any]], None]
 
-ARCHIVE = "onethrone-injector.pyz"
 """The file name of the injector's program on a host."""
 STALLED = "stalled"
 """The name of the event for a `HostStall`. We derive it from the host's clock, since the host cannot notice a stall."""

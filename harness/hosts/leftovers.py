@@ -8,10 +8,10 @@ from collections.abc import Mapping
 
 from onethrone.harness import HostError
 from onethrone.harness.hosts.injector_archive import injector_archive, restoring_plugins
-from onethrone.harness.hosts.injector_client import ARCHIVE
 from onethrone.harness.hosts.privileges import SharedFolder, privilege_of
 from onethrone.harness.hosts.program_store import ProgramStore
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.nemesis.injector import ARCHIVE
 
 DEADLINE_S = 120.0
 

@@ -27,7 +27,7 @@ from typing import Any
 from onethrone.checker.model.schema import Members, RunOp
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, Message
 from onethrone.harness.hosts import leftovers, reboots
-from onethrone.harness.hosts.injector_client import ARCHIVE, Line
+from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.privileges import SharedFolder
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE
@@ -49,6 +49,7 @@ from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.util import masking
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Request
+from onethrone.nemesis.injector import ARCHIVE
 from onethrone.nemesis.injector.deadlines import DEFAULT_STOP_S, STEP_DOWN_S
 from onethrone.nemesis.injector.file_streams import READ_PERIOD_S
 

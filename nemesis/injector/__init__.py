@@ -49,5 +49,7 @@ PROTOCOL = 1
 """The version of the protocol between the controller and the injector."""
 TABLE = "onethrone"
 """The name of our nftables tables."""
+ARCHIVE = "onethrone-injector.pyz"
+"""The injector's program, in its folder on a host."""
 HOST_CODE_LIST = "onethrone_host_code"
 """The module in the injector's archive whose `MODULES` names the plug-ins' code (`nemesis.injector.host_code`)."""

@@ -17,19 +17,22 @@ import json
 import os
 import re
 import shutil
+import sys
 import time
 from typing import Any
 
-from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector import ARCHIVE, linux
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 from onethrone.nemesis.injector.network import addresses, net, packet_queues
-from onethrone.nemesis.injector.watchdog import STATE, heal_folder
+from onethrone.nemesis.injector.watchdog import STATE, can_restore, heal_folder
 
 RECENT_S = 900.0
 """Seconds for which a folder without a state file is kept: more than a run needs before or after its injector."""
 REMOVE_S = 3.0
 """Maximum seconds to remove a folder."""
+RETRY_S = 120.0
+"""Maximum seconds for an earlier run's injector to repeat its cleanup."""
 ABANDONED = "abandoned"
 """A file in the folder of an injector whose controller was silent for twice `heal_after_s`."""
 
@@ -82,10 +85,22 @@ def still_broken(parent: str) -> list[str]:
     for injector in sorted(glob.glob(glob.escape(parent) + "/*/injector")):
         if _is_ours(os.path.basename(os.path.dirname(injector)), injector):
             with contextlib.suppress(OSError):  # a folder that we may not read is not of a run of ours
-                if (_state(injector) or {}).get("stuck"):
-                    stuck += (heal_folder(injector) or {}).get("stuck", [])
+                state = _state(injector) or {}
+                if state.get("stuck"):
+                    stuck += _retry(injector, state)
                     abandon(injector)
     return stuck
+
+
+def _retry(injector: str, state: dict[str, Any]) -> list[str]:
+    """Repeats an earlier run's cleanup, and returns what is still broken."""
+    if not can_restore(state):
+        # That run had other plug-ins than ours. Their code is in its own archive, next to its state file.
+        command = [sys.executable, "-S", os.path.join(injector, ARCHIVE), "heal", "--dir", injector]
+        with contextlib.suppress(Refused):  # we then undo what we can, and report the rest
+            linux.run(*command, "--slowness", "%g" % DEADLINES.scaled(1.0), deadline_s=DEADLINES.scaled(RETRY_S))
+            return list((_state(injector) or {}).get("stuck", []))
+    return (heal_folder(injector) or {}).get("stuck", [])
 
 
 def _is_ours(name: str, injector: str) -> bool:

@@ -209,6 +209,11 @@ def heal(state: dict[str, Any], heal_after_s: float) -> list[str]:
     return stuck
 
 
+def can_restore(state: dict[str, Any]) -> bool:
+    """Returns False if the state has a server that only a plug-in can restore, and this injector lacks its code."""
+    return all(key in _OWN_KEYS or key in host_code.in_archive().restore for key in state if state[key])
+
+
 def _restore_external(state: dict[str, Any]) -> Iterator[str | None]:
     """Restores the servers that somebody else runs, and yields an error message or None for each."""
     restore = host_code.in_archive().restore
