@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from types import ModuleType
 from typing import get_args
@@ -28,7 +28,7 @@ from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.model.levels import NO_POLICY, VIOLATION, Level, Levels, WarningPolicy
 from onethrone.checker.model.results import NOT_REJOINED, REFUSED_DATA, Severity
 from onethrone.checker.text import synonyms
-from onethrone.extension import Loader, PluginError
+from onethrone.extension import Loader, PluginError, unless_broken
 
 CORE_RANKS = {
     "unique-leader": 10,
@@ -93,16 +93,27 @@ def _catalog(*loaders: Loader[Checks]) -> _Catalog:
 
 
 def _catalog_of(plugins: Iterable[str] | None) -> _Catalog:
-    if plugins is None:
-        return _catalog(*(load for _, load in CHECKS.installed()))
-    return _catalog(*CHECKS.of(plugins))
+    if plugins is not None:
+        return _catalog(*CHECKS.of(plugins))
+    loaders: list[Loader[Checks]] = []
+    for _, load in CHECKS.installed():
+        if _working_catalog(*loaders, load):
+            loaders.append(load)
+    return _catalog(*loaders)
+
+
+@cache
+def _working_catalog(*loaders: Loader[Checks]) -> _Catalog | None:
+    """Returns None if one of the plug-ins is broken, or if two of them have the same name or code."""
+    return unless_broken(partial(_catalog, *loaders))
 
 
 def _core_first() -> Iterator[_Catalog]:
     """Yields the core's catalog and then each plug-in's, so that a search loads only what it gets to."""
     yield _catalog()
     for _, load in CHECKS.installed():
-        yield _catalog(load)
+        if catalog := _working_catalog(load):
+            yield catalog
 
 
 def _core_guarantee(name: str) -> Guarantee:
@@ -136,7 +147,8 @@ def _refuse_duplicates(declared: Collection[Guarantee]) -> None:
 def guarantees(plugins: Iterable[str] | None = None) -> Mapping[str, Guarantee]:
     """Returns the guarantees of the core and of these plug-ins by name, in the order of their ranks.
 
-    Without `plugins`, this and the following functions load the checks of all installed plug-ins.
+    Without `plugins`, this and the following functions load the checks of all installed plug-ins, and skip the broken
+    ones. That suits lists and error messages. What a run does must depend only on its own plug-ins.
 
     Raises:
         PluginError: A plug-in is missing, or a name or a code is declared twice.
@@ -160,6 +172,23 @@ def find(name: str) -> Guarantee | None:
     if not name:
         return None
     return next((one.guarantees[name] for one in _core_first() if name in one.guarantees), None)
+
+
+def plugins_with(names: Iterable[str]) -> set[str]:
+    """Returns the plug-ins that these guarantees belong to. It skips the core's names, and unknown ones."""
+    if not (wanted := set(names) - CORE_RANKS.keys()):
+        return set()
+    plugins = set()
+    for plugin, load in CHECKS.installed():
+        if (catalog := _working_catalog(load)) and not wanted.isdisjoint(catalog.guarantees):
+            plugins.add(plugin)
+    return plugins
+
+
+def in_order(names: Collection[str]) -> list[str]:
+    """Sorts the names of guarantees as in `guarantees`. Unknown names come last, in the given order."""
+    known = sorted((one.rank, one.name) for one in map(find, names) if one)
+    return list(dict.fromkeys([*(name for _, name in known), *names]))
 
 
 def election_of(names: Iterable[str]) -> ElectionKind:
@@ -231,9 +260,9 @@ def find_type(code: str) -> ViolationType | None:
     return type_of("", code)
 
 
-def guarantees_with(code: str) -> list[str]:
-    """Returns the names of all installed guarantees that report violations with this code, or "CODE:CAUSE"."""
-    return _catalog_of(None).guarantees_with(code)
+def guarantees_with(code: str, plugins: Iterable[str] | None = None) -> list[str]:
+    """Returns the names of the guarantees that report violations with this code, or "CODE:CAUSE"."""
+    return _catalog_of(plugins).guarantees_with(code)
 
 
 def guarantee_of(code: str, prefer: Collection[str] = ()) -> str | None:
@@ -312,5 +341,7 @@ def current_names(names: Iterable[str], custom: Iterable[str] = ()) -> tuple[str
     """
     custom = list(custom)
     renamed = (new for name in names for new in RENAMED.get(name, (name,)))
-    current = (name if find(name) else synonyms.resolve(name, [*guarantees(), *custom]) for name in renamed)
+    current = (
+        name if name in custom or find(name) else synonyms.resolve(name, [*guarantees(), *custom]) for name in renamed
+    )
     return tuple(dict.fromkeys(current))

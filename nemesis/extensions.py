@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
 from typing import TypeVar
 
 from onethrone.declarations.scenarios import ScenarioNames
-from onethrone.extension import ExtensionPoint, Named, PluginError
+from onethrone.extension import ExtensionPoint, Named, PluginError, unless_broken
 
 T = TypeVar("T")
 
@@ -84,17 +85,15 @@ class NameTable(Mapping[str, T]):
         raise KeyError(name)
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._load({plugin for name, plugin in self._owners() if self._is_usable(name)}))
+        working: list[str] = []
+        for plugin in dict.fromkeys(plugin for _, plugin in self._owners()):
+            if unless_broken(partial(self._load, [*working, plugin])):
+                working.append(plugin)
+        # Looking up a name that two plug-ins provide would raise.
+        return (name for name in self._load(working) if name in self._core or len(self._plugins_with(name)) < 2)
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
     def _plugins_with(self, name: object) -> list[str]:
         return [plugin for own, plugin in self._owners() if own == name]
-
-    def _is_usable(self, name: str) -> bool:
-        try:
-            self._load(self._plugins_with(name))
-        except (PluginError, ImportError):  # only those who ask for it by name should hear that it is broken
-            return False
-        return True

@@ -52,6 +52,8 @@ PLUGIN_OF_OP = {"act": "leases", "lead": "leases", "want": "leases", "kubelet": 
 """Maps the ops that any history of release 0.6 could have to the plug-ins that now declare them."""
 PLUGIN_OF_ROUTED_CLIENT = "applications"
 """The plug-in that now checks client ops with `via`. In release 0.6, nothing in the `run` op announced them."""
+PLUGIN_OF_OUTSIDE_CONTENDERS = "leases"
+"""The plug-in that describes the runs which a campaign's journal of release 0.6 marks with `lease`."""
 MOVED_GUARANTEES = frozenset(
     {
         "application-recovery",

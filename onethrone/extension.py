@@ -100,6 +100,17 @@ class ExtensionPoint(Generic[T]):
         return [(name, extension) for name, plugin in installed().items() for extension in getattr(plugin, self.field)]
 
 
+def unless_broken(load: Loader[T]) -> T | None:
+    """Calls a loader, and returns None if it fails. Use it to search plug-ins that the run does not use.
+
+    Whoever uses the broken plug-in gets its error. Nobody else should.
+    """
+    try:
+        return load()
+    except Exception:  # noqa: BLE001 - importing an outsider's code can raise anything
+        return None
+
+
 def by_name(point: ExtensionPoint[Named[T]]) -> dict[str, tuple[str, Loader[T]]]:
     """Maps each name at an extension point to its plug-in and its loader.
 

@@ -29,6 +29,7 @@ from onethrone.checker.conclusions.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.table import Table
 from onethrone.checker.text.plural import join_with_and, plural
+from onethrone.extension import unless_broken
 
 _LONG_PARTITION = "long-partition"
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 53)]
@@ -101,7 +102,10 @@ def find_evidence(name: str) -> EvidenceCheck | None:
     """Returns the check for a piece of evidence, or None. It loads plug-ins only if the core does not know the name."""
     if not name or name in EVIDENCE_CHECKS:
         return EVIDENCE_CHECKS.get(name)
-    return next(filter(None, (load().scenario_evidence.get(name) for _, load in CHECKS.installed())), None)
+    for _, load in CHECKS.installed():
+        if (checks := unless_broken(load)) and name in checks.scenario_evidence:
+            return checks.scenario_evidence[name]
+    return None
 
 
 def unreached(scenarios: Mapping[str, Reach]) -> dict[str, str]:

@@ -199,5 +199,6 @@ def _guarantees(group: FailureGroup) -> set[str]:
 def _severity(group: FailureGroup) -> int:
     """Returns the severity rank of the worst guarantee that the group's first run violated. 0 is the worst."""
     order, guarantees = get_args(Severity), _guarantees(group)
-    kinds = [kind for code, kind in catalog.violation_types().items() if catalog.guarantee_of(code) in guarantees]
+    types = catalog.violation_types(catalog.plugins_with(guarantees))
+    kinds = [kind for code, kind in types.items() if catalog.guarantee_of(code) in guarantees]
     return min((order.index(kind.severity) for kind in kinds), default=len(order))

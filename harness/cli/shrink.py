@@ -187,6 +187,8 @@ def _known_guarantee(name: str, run: Path) -> str:
     from onethrone.harness.report.violations import in_own_words
     from onethrone.harness.results import verdict_file
 
+    if catalog.find(name):
+        return name
     folder = run if run.is_dir() else run.parent
     planned = read(folder / "plan.toml").guarantees if (folder / "plan.toml").is_file() else None
     known = [*catalog.guarantees(), *custom_guarantees(run), *map(custom.name_of, planned or ())]

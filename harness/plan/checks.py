@@ -20,6 +20,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, keys, latency, left_out, speedup, thresholds, warning_policy
 from onethrone.harness.plan.hosts import address_problems
+from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.options import all_options
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.rules import plan_rules
@@ -107,7 +108,8 @@ def problems(plan: Plan) -> list[Problem]:
         for name in plan.nemesis.scenarios or ()
         if name not in SCENARIOS and name not in PAIRS
     ]
-    result += [Problem("", "guarantees", message) for message in custom.name_problems(plan.guarantees or ())]
+    if plan.guarantees:
+        result += [Problem("", "guarantees", why) for why in custom.name_problems(plan.guarantees, named_plugins(plan))]
     result += [*conformance.limit_problems(plan.known_limits), *limit_problems(plan), *warning_policy.problems(plan)]
     try:
         members, names = host_names(plan), all_hosts(plan)

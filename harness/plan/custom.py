@@ -25,11 +25,12 @@ import sys
 import sysconfig
 import threading
 import weakref
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal
 
+from onethrone import _old_files
 from onethrone.checker import catalog
 from onethrone.checker.guarantees import custom
 from onethrone.checker.model.results import Result
@@ -112,14 +113,14 @@ def files_of(plan: Plan) -> list[Path]:
     return [Path(module) for module in modules if module.endswith(".py")]
 
 
-def name_problems(references: Iterable[str]) -> list[str]:
-    """Returns a message for each name that two of these guarantees share, or that a built-in guarantee has."""
+def name_problems(references: Iterable[str], plugins: Sequence[str] = ()) -> list[str]:
+    """Returns a message for each name that two of these guarantees share, or that the core or `plugins` have."""
     names = [name_of(reference) for reference in references]
     problems = []
     for name in dict.fromkeys(names):
         if names.count(name) > 1:
             problems.append(f"two guarantees are called {name}; rename one of them")
-        elif name in (*catalog.guarantees(), *catalog.RENAMED):
+        elif name in (*catalog.guarantees(plugins), *catalog.RENAMED, *_old_files.MOVED_GUARANTEES):
             problems.append(f"a built-in guarantee is already called {name}; rename yours")
     return problems
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.checker.verdict import Verdict
-from onethrone.extension import ExtensionPoint, Loader
+from onethrone.extension import ExtensionPoint, Loader, unless_broken
 from onethrone.harness.report.wording import (
     NextStep,
 )
@@ -73,4 +73,4 @@ def advisors_for(verdict: Verdict) -> list[Advisor]:
     """Loads all installed advisors, or none for the built-in server, which has no other releases or known bugs."""
     if verdict.run.get("system") in (None, "", registry.DEFAULT) and not verdict.plugins:
         return []
-    return [load() for _, load in ADVISORS.installed()]
+    return [advisor for _, load in ADVISORS.installed() if (advisor := unless_broken(load))]

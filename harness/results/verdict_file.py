@@ -15,7 +15,7 @@ from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict, check
-from onethrone.extension import NO_PARTS, Parts
+from onethrone.extension import NO_PARTS, Parts, unless_broken
 from onethrone.harness.results import run_op, version
 from onethrone.harness.util.filesystem import files
 
@@ -53,7 +53,8 @@ def _plugins_in(fields: dict[str, Any]) -> tuple[tuple[str, ...], Parts]:
         return (), NO_PARTS
     plugins, parts = [], []
     for plugin, load in CHECKS.installed():
-        checks = load()
+        if (checks := unless_broken(load)) is None:
+            continue
         if checks.part_type and keys.intersection(checks.part_type.__struct_encode_fields__):
             parts.append(msgspec.convert(fields, checks.part_type))
             plugins.append(plugin)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import graphlib
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, get_args
 
@@ -17,7 +17,7 @@ from onethrone.harness.systems.interface import Command, Condition, Profile, Pro
 from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.reports import ServerReport
 from onethrone.harness.systems.sandbox import HealthCheck, Sandbox
-from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.nemesis.faults import fault_types_of
 
 LOG = "service.log"
 ONLY_SERVERS = "this fault type can only target a server, not a supporting service"
@@ -149,14 +149,16 @@ def uses(user: ServerSpec, used: ServerSpec) -> bool:
 
 
 class WithServices:
-    """Wraps a system so that `server` also describes its services, which run on `hosts` in the order of the profile."""
+    """Wraps a system so that `server` also describes its services, which run on `hosts` in the order of the profile.
+
+    The services' `unsupported_faults` cover the fault types of the core and of `plugins`.
+    """
 
     Settings: Any = None
 
-    def __init__(self, system: System, hosts: Sequence[str]) -> None:
+    def __init__(self, system: System, hosts: Sequence[str], plugins: Collection[str] = ()) -> None:
         self._system = system
-        # Iterating loads the fault types of all plug-ins, which a run without services does not need.
-        fault_types = FAULT_TYPES if hosts else {}
+        fault_types = fault_types_of(plugins)
         only_servers = {name: ONLY_SERVERS for name, fault_type in fault_types.items() if not fault_type.hits_services}
         self._services = {
             host: replace(spec, unsupported_faults={**spec.unsupported_faults, **only_servers})

@@ -325,7 +325,8 @@ def _with_catalog(document: Document, file: SystemFile) -> Document:
     base = placeholders.with_settings(base)
     if file.assumed.no_clients and file.clients is None:
         base.pop("clients", None)
-        needs = {name: guarantee.needs for name, guarantee in catalog.guarantees().items()}
+        known = catalog.guarantees(catalog.plugins_with(base["guarantees"]))
+        needs = {name: guarantee.needs for name, guarantee in known.items()}
         base["guarantees"] = {name: spec for name, spec in base["guarantees"].items() if "clients" not in needs[name]}
     if "poll" not in base and "leads" not in base.get("patterns", {}):
         base.pop("log_format", None)  # the reader of `import` understands more layouts of the log

@@ -162,7 +162,7 @@ def parse(document: toml.Document, path: Path, settings: Mapping[str, placeholde
         programs=programs.decode(system.programs, path, problems),
         services=services.decode(system.services, problems),
         events=decode_events(system.events, problems),
-        guarantees={synonyms.resolve(name, catalog.guarantees()): value for name, value in system.guarantees.items()},
+        guarantees={synonyms.resolve(name, catalog.CORE_RANKS): value for name, value in system.guarantees.items()},
     )
     if images.image_of(system.programs) and "user" not in document:
         system = msgspec.structs.replace(system, user="")  # the default is the image's own user

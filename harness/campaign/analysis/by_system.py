@@ -223,7 +223,7 @@ class SystemResult(NamedTuple):
             return ""
         held = [
             name if runs[name] == most else f"{name} (tested in {runs[name]:,} of {most:,} runs)"
-            for name in dict.fromkeys([*catalog.guarantees(), *runs])
+            for name in catalog.in_order(runs)
             if runs.get(name)
         ]
         return f"Guarantees that held: {join_with_and(held)}."

@@ -78,9 +78,7 @@ def split(groups: Collection[FailureGroup]) -> list[FailureGroup]:
             if _neither_is_subset(own, effects := _needed_effects(guarantee, searches)):
                 alike = next((each for each in apart if not _neither_is_subset(each, effects)), effects)
                 apart.setdefault(alike, set()).add(guarantee)
-        rests.append(
-            _restricted_to(group, {None, *catalog.guarantees()}.difference(*apart.values())) if apart else group
-        )
+        rests.append(_restricted_to(group, _guarantees_in(group).difference(*apart.values())) if apart else group)
         parts += filter(None, map(partial(_split_off, group), apart.values(), ascii_lowercase[1:]))
     return [*rests, *parts]
 
@@ -139,6 +137,19 @@ def _needed_effects(guarantee: str, groups: Iterable[FailureGroup]) -> frozenset
     return frozenset()
 
 
+def _built_in(guarantee: str) -> str | None:
+    return guarantee if catalog.find(guarantee) else None
+
+
+def _guarantees_in(group: FailureGroup) -> set[str | None]:
+    """Returns every guarantee that the group has an impact or a case of. None stands for custom guarantees."""
+    codes = set(group.failure.codes)
+    for seen in group.occurrences.values():
+        codes.update(seen.impact, *(failure.codes for failure in seen.notable))
+    cases = (group.follow_ups.get("shrink") or {}).get("cases", ())
+    return {*map(group.failure.guarantee_of, codes), *(_built_in(case["guarantee"]) for case in cases)}
+
+
 def _restricted_to(group: FailureGroup, guarantees: Collection[str | None]) -> FailureGroup:
     """Copies the group with only the impact and cases of these guarantees. None selects custom guarantees."""
 
@@ -160,8 +171,7 @@ def _restricted_to(group: FailureGroup, guarantees: Collection[str | None]) -> F
     }
     follow_ups = dict(group.follow_ups)
     if search := follow_ups.get("shrink"):
-        built_in = {name: name for name in catalog.guarantees()}
-        cases = [case for case in search.get("cases", ()) if built_in.get(case["guarantee"]) in guarantees]
+        cases = [case for case in search.get("cases", ()) if _built_in(case["guarantee"]) in guarantees]
         follow_ups["shrink"] = search | {"cases": cases}
     return replace(group, failure=reduced(group.failure), occurrences=occurrences, follow_ups=follow_ups)
 

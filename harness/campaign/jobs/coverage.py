@@ -32,6 +32,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from onethrone import _old_files
 from onethrone.checker.analysis import run_stats
 from onethrone.checker.conclusions import scenarios
 from onethrone.checker.conclusions.scenarios import Reach
@@ -40,7 +41,7 @@ from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.loading import load_readable
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
 from onethrone.checker.text.plural import plural
-from onethrone.harness.campaign.jobs.extension import ElectionCounting, installed_elections
+from onethrone.harness.campaign.jobs.extension import ElectionCounting, election_counting
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import FaultStep, InjectedFault, Timeline
@@ -123,6 +124,8 @@ class Coverage(msgspec.Struct):
     """
     has_outside_contenders: bool = msgspec.field(default=False, name="lease")
     """Whether the leaders were not servers."""
+    election_plugin: str | msgspec.UnsetType = msgspec.UNSET
+    """The plug-in that counted such leaders. Journals of release 0.6 do not name it."""
     scenarios: dict[str, Reach] = {}
     """For each scenario, how often it was tried, and how often it hit its target situation."""
     pairs: dict[str, Reach] = {}
@@ -138,8 +141,9 @@ class Coverage(msgspec.Struct):
     @property
     def counting(self) -> ElectionCounting | None:
         """The plug-in's description of these elections, or None for elections among servers."""
-        # The journal does not say which kind of election it was. Only labels depend on this guess.
-        return next(iter(installed_elections()), None) if self.has_outside_contenders else None
+        if not self.has_outside_contenders:
+            return None
+        return election_counting(self.election_plugin or _old_files.PLUGIN_OF_OUTSIDE_CONTENDERS)
 
     def add(self, other: Coverage) -> None:
         """Merges the coverage of other runs into this one."""
@@ -153,6 +157,7 @@ class Coverage(msgspec.Struct):
         if other.failovers is not None:
             self.failovers = (self.failovers or 0) + other.failovers
         self.has_outside_contenders |= other.has_outside_contenders
+        self.election_plugin = self.election_plugin or other.election_plugin
         self.snapshots += other.snapshots
         for name, reach in other.scenarios.items():
             self.scenarios[name] = self.scenarios[name] + reach if name in self.scenarios else reach
@@ -181,7 +186,7 @@ class Coverage(msgspec.Struct):
         """Counts a fault as verified, by type and target, or as refused. Ignores a fault whose trigger never fired."""
         if fault.counts:
             target = fault.aimed_at or LINKS
-            if target not in (*TARGETS, LINKS):
+            if target != LINKS and target not in TARGETS:
                 target = SUBSTITUTE
             add_counts(self.faults.setdefault(fault.type, {}), {target: 1})
         elif fault.outcome != "armed":
@@ -209,11 +214,11 @@ class Coverage(msgspec.Struct):
 def read_history(path: Path) -> Coverage:
     """Returns the coverage of a history file, or of a run's folder. Raises HistoryError."""
     history = read(path)
-    kind = Timeline.of(islice(history, 1)).election
-    if kind != AMONG_SERVERS:
-        for counting in installed_elections():
-            if counting.kind == kind:
-                return _of_outside_contenders(Timeline.of(history), counting)
+    run = Timeline.of(islice(history, 1)).run
+    if run and run.election != AMONG_SERVERS:
+        for plugin in run.plugins:
+            if (counting := election_counting(plugin)) and counting.kind == run.election:
+                return _of_outside_contenders(Timeline.of(history), plugin, counting)
     return of_server_elections(of_measured_group(history))
 
 
@@ -252,8 +257,8 @@ def _actions(steps: Iterable[tuple[int, FaultStep]]) -> Iterator[tuple[int, str]
             yield time, action
 
 
-def _of_outside_contenders(timeline: Timeline, counting: ElectionCounting) -> Coverage:
-    covered = Coverage(epochs=counting.leaderships(timeline), has_outside_contenders=True)
+def _of_outside_contenders(timeline: Timeline, plugin: str, counting: ElectionCounting) -> Coverage:
+    covered = Coverage(epochs=counting.leaderships(timeline), has_outside_contenders=True, election_plugin=plugin)
     covered.record_faults(timeline.faults.values())
     for failover in counting.failovers(timeline):
         covered.record_election(*failover)

@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 
 from onethrone.checker.model.election_kinds import ElectionKind
 from onethrone.checker.verdict import Verdict
-from onethrone.extension import ExtensionPoint, Loader
+from onethrone.extension import ExtensionPoint, Loader, installed
 from onethrone.harness.campaign.jobs.downtime import DowntimeTotals
 from onethrone.harness.results.timeline.timeline import Timeline
 
@@ -68,7 +68,8 @@ def counting_of(plugins: Iterable[str]) -> list[CampaignCounting]:
     return [declared.counting() for declared in _CAMPAIGNS.of(plugins) if declared.counting]
 
 
-def installed_elections() -> list[ElectionCounting]:
-    """Loads the kinds of election of all installed plug-ins."""
-    extensions = counting_of(plugin for plugin, _ in _CAMPAIGNS.installed())
-    return [extension.election for extension in extensions if extension.election]
+def election_counting(plugin: str) -> ElectionCounting | None:
+    """Loads a plug-in's kind of election. Returns None if it has none, or is no longer installed."""
+    if plugin not in installed():
+        return None
+    return next((extension.election for extension in counting_of([plugin]) if extension.election), None)

@@ -167,7 +167,7 @@ def _keep_findings(verdict: Verdict, job: Job, outcome: JobOutcome, *, is_comple
         for extension in counting_of(verdict.plugins):
             outcome.downtimes |= extension.downtimes(verdict)
     if has_no_verdict and not is_complete:
-        uncertain = {code for code, kind in catalog.violation_types().items() if kind.needs_whole_run}
+        uncertain = {code for code, kind in catalog.violation_types(verdict.plugins).items() if kind.needs_whole_run}
         outcome.warnings = {code: count for code, count in outcome.warnings.items() if code not in uncertain}
 
 

@@ -32,7 +32,7 @@ from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.systems import registry
 from onethrone.harness.util.formats import durations
 from onethrone.nemesis.extensions import plugins_naming
-from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
+from onethrone.nemesis.faults import default_fault_types, fault_types_of
 from onethrone.parts import encode
 
 
@@ -158,7 +158,7 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
         for name, fault_types in wanted.items()
     }
     gone = set().union(*wanted.values()).difference(*remaining.values())
-    return remaining, {fault_type: unsupported[fault_type] for fault_type in FAULT_TYPES if fault_type in gone}
+    return remaining, {name: unsupported[name] for name in fault_types_of(plugins_naming(gone)) if name in gone}
 
 
 def untestable(plan: CampaignPlan) -> dict[str, Untestable]:

@@ -288,7 +288,8 @@ def _violates(case: Case, source: SourceRun, guarantee: str, predicate: FailureP
     if not guarantee and bug_guarantee in expected:
         expected.insert(0, bug_guarantee)
     predicate.guarantee = next((name for name in expected if name in violated), guarantee)
-    predicate.code = next((code for code in result.codes if predicate.guarantee in catalog.guarantees_with(code)), "")
+    codes = (code for code in result.codes if predicate.guarantee in catalog.guarantees_with(code, plugins=()))
+    predicate.code = next(codes, "")
     return bool(predicate.guarantee) and predicate.guarantee in violated
 
 

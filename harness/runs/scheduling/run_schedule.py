@@ -304,7 +304,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
 
 def _with_services(plan: Plan, system: System) -> System:
     """Wraps the system so that it also describes the hosts of the plan's services."""
-    return services.WithServices(system, list(service_hosts(plan, system).values()))
+    return services.WithServices(system, list(service_hosts(plan, system).values()), plugins_of(plan, system))
 
 
 def _of_servers(capabilities: Capabilities, ensemble: Ensemble) -> Capabilities:

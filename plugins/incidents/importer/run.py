@@ -196,7 +196,7 @@ def _imported(ensemble: IncidentCluster, clocks: Clocks, parts: Sequence[PlacedP
 def _run_value(name: str, ensemble: IncidentCluster, imported: Imported) -> dict[str, Any]:
     """Returns the value of the history's first op, `run`."""
     log_format = ensemble.logged[0].parts[0].log_format
-    of_epochs = [name for name, guarantee in catalog.guarantees().items() if "epochs" in guarantee.needs]
+    of_epochs = [name for name, guarantee in catalog.guarantees(plugins=()).items() if "epochs" in guarantee.needs]
     unchecked = [] if log_format.has_epochs else of_epochs
     return {
         "schema": SCHEMA,

@@ -79,7 +79,7 @@ class Labeled:
         deadline_s = settings.deadline_s or 2 * detect_s + PROMOTION_S
         unenforced = [
             GuaranteeSpec(name, "reported", deadline_s, why="a label or a Lease does not show enough to check it")
-            for name in catalog.cluster_guarantees_of(AMONG_SERVERS)
+            for name in catalog.cluster_guarantees_of(AMONG_SERVERS, plugins=())
             if catalog.declared_as(name) not in ("convergence", "no-crash", "stability")
         ]
         formula = f"a guess: twice the {detect_s:g} s to detect a failure, plus {PROMOTION_S:g} s"

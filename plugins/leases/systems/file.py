@@ -196,7 +196,7 @@ def _probe_and_pattern_problems(file: LeaseFile, document: Document) -> Iterator
 
 def _guarantee_problems(file: LeaseFile) -> Iterator[Problem]:
     """Yields the mistakes in `[guarantees]`, such as unknown names and invalid values."""
-    guarantees = catalog.guarantees_of(THROUGH_LEASE)
+    guarantees = catalog.guarantees_of(THROUGH_LEASE, ["leases"])
     for guarantee, value in file.guarantees.items():
         allowed = _SPECIAL_VALUES.get(guarantee, ("always", "reported"))
         if guarantee not in guarantees:

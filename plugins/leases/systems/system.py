@@ -248,7 +248,7 @@ class LeaseSystem:
         `formula` explains the failover deadline.
         """
         guarantees = self.file.guarantees
-        for guarantee in catalog.guarantees_of(THROUGH_LEASE):
+        for guarantee in catalog.guarantees_of(THROUGH_LEASE, ["leases"]):
             if guarantees.get(guarantee, "reported" if catalog.is_opt_in(guarantee) else "") == "reported":
                 yield GuaranteeSpec(guarantee, "reported", why=NOT_ENABLED)
             elif guarantee == "failover" and guarantee not in guarantees and not self.store.table.expires:
@@ -357,7 +357,7 @@ def _store_deadlines(store: Profile, default_s: float, boot_s: float) -> Iterabl
     deadline.
     """
     guarantees = {spec.guarantee: spec for spec in store.guarantees if spec.deadline_s}
-    for guarantee in (name for name, declared in catalog.guarantees().items() if declared.deadline):
+    for guarantee in (name for name, declared in catalog.guarantees(plugins=()).items() if declared.deadline):
         spec = guarantees.get(guarantee, GuaranteeSpec(guarantee, deadline_s=default_s))
         extra_boot_s = max(0.0, store.timing.boot_deadline_s - boot_s) if guarantee == "convergence" else 0.0
         deadline_s = spec.deadline_s + extra_boot_s
