@@ -45,12 +45,14 @@ import pkgutil
 import random
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from types import ModuleType
 from typing import Any
 
 import msgspec
 
-from onethrone.extension import ExtensionPoint, Named, PluginError
+from onethrone.declarations.faults import Standalone
+from onethrone.extension import ExtensionPoint, Named, PluginError, unless_broken
 from onethrone.nemesis import fault_types, grudges, targets
 from onethrone.nemesis.extensions import NameTable, fault_type_owners
 from onethrone.nemesis.fault_types import backends
@@ -84,6 +86,17 @@ class DeclarationError(PluginError):
 def fault_types_of(plugins: Collection[str]) -> Mapping[str, FaultType]:
     """Returns the fault types of the core and of these plug-ins by name, the simplest first. Raises PluginError."""
     return _with_declared(tuple(PLUGIN_FAULT_TYPES.of(plugins)))
+
+
+def standalone_plugins() -> set[str]:
+    """Returns the installed plug-ins whose fault types are all `Standalone`, and are not broken."""
+    declared = PLUGIN_FAULT_TYPES.installed()
+    dependent = {plugin for plugin, named in declared if not isinstance(named, Standalone)}
+    found: set[str] = set()
+    for plugin, _ in declared:
+        if plugin not in dependent and unless_broken(partial(fault_types_of, {*found, plugin})):
+            found.add(plugin)
+    return found
 
 
 def backends_of(plugins: Collection[str]) -> dict[str, Backend]:

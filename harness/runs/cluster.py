@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import shlex
 from collections import ChainMap
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -69,6 +69,8 @@ class ConnectedHosts:
     """The hosts of `Profile.services`, in its order."""
     alike: bool = False
     """Whether the hosts were just created from the same files, so that checking one of them is enough."""
+    fault_plugins: Collection[str] = ()
+    """For a live cluster, the plug-ins whose faults the hosts must be ready for, even if the plan names none."""
 
     @property
     def servers(self) -> list[str]:

@@ -145,7 +145,7 @@ class Deployment:
             on_lines=self.on_lines,
             on_event=self.on_event,
             services=cluster.services,
-            plugins={*plugins_of(plan, system), *(sandbox.plugin for sandbox in sandboxes)},
+            plugins={*plugins_of(plan, system), *(sandbox.plugin for sandbox in sandboxes), *cluster.fault_plugins},
         )
         self.intake = Intake(installation.servers, run, directory, self.injectors, monitor)
         has_store = run.replication is not None and run.replication.holds_lock

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from onethrone.declarations.faults import Standalone
 from onethrone.declarations.options import OptionGroup, PathValue, PluginOption
 from onethrone.declarations.plan_keys import ANY_TEXT, KeyTrust, PlanKey
 from onethrone.declarations.scenarios import ScenarioNames, TargetName
-from onethrone.extension import Named, Offer
+from onethrone.extension import Offer
 from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 
 if TYPE_CHECKING:
@@ -237,6 +238,6 @@ PLUGIN = Plugin(
             targets=(TargetName("application", one="application"), TargetName("proxies", one="proxies")),
         ),
     ),
-    fault_types=(Named("lose-replies", _lose_replies),),
+    fault_types=(Standalone("lose-replies", _lose_replies),),
     host_code=(_lost_replies_on_host,),
 )

@@ -31,7 +31,7 @@ from onethrone.harness.systems import queries
 from onethrone.harness.systems.script import Script
 from onethrone.harness.systems.services import unwrapped
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
-from onethrone.nemesis.faults import fault_types_of
+from onethrone.nemesis.faults import fault_types_of, standalone_plugins
 from onethrone.plugins.attach.reviewed_faults import unreviewed_faults
 from onethrone.plugins.attach.spec_part import poller_of
 from onethrone.systems import (
@@ -209,8 +209,8 @@ class AttachedSystem:
         clients: ClientSpec | None = None,
         plugins: Collection[str] = (),
     ) -> None:
-        self._plugins = plugins
-        self._fault_types = fault_types_of(plugins)
+        self._plugins = {*plugins, *standalone_plugins()}  # a live cluster has those too
+        self._fault_types = fault_types_of(self._plugins)
         self._clients = clients
         self._system = system
         self._ensemble = ensemble

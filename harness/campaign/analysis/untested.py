@@ -25,7 +25,8 @@ from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
-from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types
+from onethrone.nemesis.extensions import plugins_naming
+from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types, fault_types_of, standalone_plugins
 
 ALL = "All systems"
 TOO_SHORT = "the campaign is too short for runs of that length"
@@ -169,7 +170,7 @@ def _untested_faults(planned: Collection[str], covered: Coverage) -> Iterator[_I
     """
     missing = [
         fault_type
-        for fault_type in FAULT_TYPES
+        for fault_type in fault_types_of(plugins_naming(planned) | standalone_plugins())
         if fault_type not in covered.faults and not FAULT_TYPES[fault_type].is_load
         if fault_type in planned or not any(backend.off_platform for backend in FAULT_TYPES[fault_type].backends)
     ]

@@ -58,7 +58,7 @@ class FaultRouter:
         self._intake = intake
         self._monitor = monitor
         self._system = system
-        plugins = plugins_of(plan, system)
+        plugins = {*plugins_of(plan, system), *cluster.fault_plugins}
         self._backends = backends_of(plugins)
         self._clock_actions = {
             each.request["do"] for each in fault_types_of(plugins).values() if each.effect == "clock"

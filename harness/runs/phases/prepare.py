@@ -166,6 +166,8 @@ def install_programs(run: RunAttempt, placed: PlacedSystem, faults: ChosenFaults
         if pins := programs.pins_of(installed.values(), upgraded):
             save_plan(plan.replace(parts=plan.parts.including(*pins)), folder)
         ready_cluster = dataclasses.replace(cluster, capabilities=faults.capabilities, programs=installed)
+        if not isinstance(faults.source, Schedule):
+            ready_cluster = dataclasses.replace(ready_cluster, fault_plugins=faults.source.fault_plugins)
         yield InstalledSystem(system, ensemble, ready_cluster, placed.directory, releases)
 
 

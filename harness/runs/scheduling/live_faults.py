@@ -34,6 +34,7 @@ from onethrone.nemesis.faults import (
     check,
     conflicts,
     fault_type_hint,
+    standalone_plugins,
 )
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.recording import Recording
@@ -76,6 +77,7 @@ class LiveFaults:
     Attributes:
         schedule: A schedule without faults, which waits for convergence between steps.
         capabilities: The hosts' capabilities, without those that need setup that was not requested.
+        fault_plugins: The plug-ins whose fault types the test may ask for. The hosts need their code.
         prepare: A callback that installs what the given faults need on the hosts. Raises UsageError and HostError.
     """
 
@@ -86,10 +88,11 @@ class LiveFaults:
         self.prepare: Callable[[Sequence[FaultSpec]], None] = lambda faults: None
         self._system = system
         self._plugins = plugins_of(plan, system)
+        self.fault_plugins = {*self._plugins, *standalone_plugins()}
         self._ensemble = ensemble
         self._hosts = host_names(plan)
         self._roles = roles_of(plan, system)
-        self._whole = WithServices(system, self._roles.services)
+        self._whole = WithServices(system, self._roles.services, self.fault_plugins)
         self.capabilities = {
             host: _announced(plan.nemesis.faults, own, self._plugins) for host, own in capabilities.items()
         }
@@ -268,7 +271,7 @@ class LiveFaults:
         for fault_type in fault_types:
             if fault_type not in FAULT_TYPES:
                 raise UsageError(f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")
-            if unused := plugins_naming([fault_type]).difference(self._plugins):
+            if unused := plugins_naming([fault_type]).difference(self.fault_plugins):
                 # The hosts lack its code, and the history would not name it.
                 raise UsageError(
                     f"{fault_type} belongs to the plug-in {min(unused)!r}, which this cluster does not use",

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.hosts.injector_client import ARCHIVE
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.runs import consent
 from onethrone.harness.util.formats import pyz
+from onethrone.nemesis.injector import ARCHIVE
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
