@@ -23,7 +23,6 @@ from onethrone.declarations.commands import HelpSection, Subcommand
 from onethrone.extension import PluginError
 from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
 from onethrone.harness.cli.extensible import commands_under
-from onethrone.harness.results.folder import folder_of_error
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.process.exit_codes import HARNESS_FAILED, INTERRUPTED, PASSED, WRONG_INPUT
 from onethrone.harness.util.terminal.printing import OutputLost, escaped_streams
@@ -216,6 +215,8 @@ def _run_command(arguments: list[str] | None) -> int:
 
 def _report_error(error: BaseException, as_json: bool) -> int:
     """Prints the error that ended a command, also as JSON with `as_json`, and returns the exit code."""
+    from onethrone.harness.results.folder import folder_of_error  # slow to import
+
     if isinstance(error, OSError) and error.errno == errno.ENAMETOOLONG:  # of an option, a plan or a host
         error = UsageError("the file name is too long", where=str(error.filename))
     if isinstance(error, PluginError):

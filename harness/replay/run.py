@@ -26,7 +26,7 @@ from onethrone.harness.systems.bug_names import check_bug
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.terminal.printing import Row, colored, with_rows
 from onethrone.harness.util.terminal.progress import working
-from onethrone.node.agent import agent
+from onethrone.node.agent.version import code_version
 
 EVENTS = "events.jsonl"
 
@@ -175,10 +175,10 @@ def replay_run(
             servers.append(replay_host(run, host, records, bug))
             work.count(1)
     replay = Replay(run, servers, [host for host in silent if host not in without], notes, without)
-    if others := set().union(*(server.codes for server in servers)) - {agent.code_version(), ""}:
+    if others := set().union(*(server.codes for server in servers)) - {code_version(), ""}:
         replay.notes.append(
             f"the run used a different version of the server ({', '.join(sorted(others))}) "
-            f"than this replay ({agent.code_version()})"
+            f"than this replay ({code_version()})"
         )
     if history is not None and replay.same and only is None and bug is None and not replay.missing:
         _check_again(replay, history, guarantees)

@@ -28,9 +28,10 @@ from onethrone.harness.simulator.network import Network
 from onethrone.harness.simulator.page_cache import PageCache
 from onethrone.harness.simulator.parameters import SimulationParameters, pace
 from onethrone.harness.simulator.topology import ClientRead, SimulatedHost, SimulatedProcess, Topology
-from onethrone.node.agent.agent import EXIT_DISK, code_version
+from onethrone.node.agent.agent import EXIT_DISK
 from onethrone.node.agent.journal import ServerJournalWriter
 from onethrone.node.agent.storage import Disk, StorageEffect, StorageError
+from onethrone.node.agent.version import code_version
 from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import (
     Accepted,

@@ -28,7 +28,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import json
 import os
 import signal
@@ -38,7 +37,6 @@ import traceback
 from collections import deque
 from typing import Any, Deque, Dict, List, Optional, Tuple, Type
 
-from onethrone import node
 from onethrone.node.agent.addresses import BindError
 from onethrone.node.agent.client_port import ClientPort
 from onethrone.node.agent.clock import host_monotonic_ns
@@ -47,6 +45,7 @@ from onethrone.node.agent.links import Links
 from onethrone.node.agent.rate_limited_log import RateLimitedLog
 from onethrone.node.agent.round_robin import RoundRobin
 from onethrone.node.agent.storage import Storage
+from onethrone.node.agent.version import code_version
 from onethrone.node.config import ServerConfig
 from onethrone.node.protocol.events import (
     AppendTxns,
@@ -391,20 +390,6 @@ class Agent:
             return
         del self._timers[effect.name]
         self.deliver(TimerDue(effect.name))
-
-
-def code_version() -> str:
-    """Returns a digest of the server's source files. In a zip archive, returns the digest stored there."""
-    loader = vars(node)["__loader__"]
-    if hasattr(loader, "archive"):
-        return str(loader.get_data("digest").decode())
-    digest = hashlib.blake2b(digest_size=8)
-    folder = os.path.dirname(os.path.abspath(node.__file__))
-    sources = [os.path.join(at, name) for at, _, names in os.walk(folder) for name in names if name.endswith(".py")]
-    for path in sorted(sources):
-        with open(path, "rb") as file:
-            digest.update(file.read())
-    return digest.hexdigest()
 
 
 def serve(

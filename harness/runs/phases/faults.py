@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from onethrone.harness import HarnessError
 from onethrone.harness.plan.platform import platform_traits
@@ -14,8 +15,6 @@ from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.driver_rules import StopRules, WaitRules
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
-from onethrone.harness.runs.scheduling.live_faults import LiveFaults
-from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.runs.scheduling.rules import schedule_rules, time_slack
 from onethrone.harness.runs.servers.releases import Releases, check_same_guarantees
@@ -24,10 +23,14 @@ from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
+if TYPE_CHECKING:
+    from onethrone.harness.runs.scheduling.live_faults import LiveFaults
+    from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
+
 CATCH_UP_S = 5.0
 """Seconds that the hosts get to send their pending reports, before a check during the run."""
 
-LiveHandler = Callable[[RunContext, LiveNemesis, Workload | None], None]
+LiveHandler = Callable[[RunContext, "LiveNemesis", Workload | None], None]
 """Requests the faults of a live cluster, in place of a schedule (`harness.runs.live`). The run ends when it returns."""
 
 
@@ -84,6 +87,7 @@ def inject_live_faults(
     releases: Releases,
 ) -> NemesisDriver:
     """Lets `live` request faults until it returns. Returns the driver, which holds any errors."""
+    from onethrone.harness.runs.scheduling.live_nemesis import LiveNemesis
 
     def stage_releases(faults: Sequence[FaultSpec]) -> None:
         """Fetches the releases that the faults upgrade to, and stages them on the hosts."""

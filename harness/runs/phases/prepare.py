@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
@@ -39,7 +39,6 @@ from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.faults import LiveHandler
 from onethrone.harness.runs.platform import PlacedSystem, Platform
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.servers import boot_timeout
 from onethrone.harness.runs.servers.releases import InstalledRelease, Releases
 from onethrone.harness.systems.interface import System
@@ -47,6 +46,9 @@ from onethrone.harness.systems.services import WithServices
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule
+
+if TYPE_CHECKING:
+    from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 
 _AVAILABLE = ""
 """A host's capabilities map each fault backend to the reason why it is unavailable, or to this value."""
@@ -126,6 +128,8 @@ def choose_faults(run: RunAttempt, placed: PlacedSystem, supplied_schedule: Sche
     capabilities = run_schedule.usable_capabilities(placed.cluster.capabilities, system, plan)
     run_schedule.check_latency(plan, capabilities)
     if run.live:
+        from onethrone.harness.runs.scheduling.live_faults import LiveFaults
+
         live_faults = LiveFaults(plan, system, ensemble, capabilities)
         return ChosenFaults(live_faults, live_faults.capabilities)
     run_length.refuse_if_too_slow(plan, system)  # the timeouts of running servers were not known until now

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from onethrone.harness import HostError
 from onethrone.harness.hosts.provision import registry
@@ -11,13 +12,15 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cpu_use import recording_cpu_use
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.failed_start import exited_servers, fail_without_leader
-from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 from onethrone.harness.runs.servers.releases import Releases
 from onethrone.harness.runs.servers.startup import RECHECK_S
 from onethrone.harness.systems.interface import System
 from onethrone.nemesis.fault_types.backends import DATA_COPY
 from onethrone.nemesis.fault_types.data import copy_times
 from onethrone.nemesis.schedule import Schedule
+
+if TYPE_CHECKING:
+    from onethrone.harness.runs.scheduling.live_faults import LiveFaults
 
 EXIT_GRACE_S = 5.0
 """Seconds to wait for the other servers to exit, after one server has exited during startup."""

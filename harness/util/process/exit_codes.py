@@ -5,7 +5,11 @@ A command that gives no verdict uses them in the same sense: 0 for yes, 1 for no
 
 from __future__ import annotations
 
-from onethrone.checker.model.results import Valid
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from onethrone.checker.model.results import Valid
+
 
 PASSED, FAILED, INCONCLUSIVE = 0, 1, 2
 INTERRUPTED = 130

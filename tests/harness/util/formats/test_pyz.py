@@ -14,7 +14,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.util.formats.pyz import build
-from onethrone.node.agent.agent import code_version
+from onethrone.node.agent.version import code_version
 from tests.support.paths import ROOT
 from tests.support.pythons import PYTHONS
 
