@@ -47,6 +47,15 @@ _RUN_KEYS: dict[str, tuple[str, object]] = {
     "imported": ("incidents", None),
 }
 """Maps keys of the `run` op to the plug-in that now reads them, and to the value that means "not used"."""
+_SETTING_KEYS = (
+    "failsafe",
+    "ineligible",
+    "lossless_setting",
+    "replicas_required",
+    "rewind_setting",
+    "untested_settings",
+)
+"""The keys of `replication` that say that a failover setting is on, and so has to be checked."""
 
 PLUGIN_OF_OP = {"act": "leases", "lead": "leases", "want": "leases", "kubelet": "kubernetes", "voters": "kubernetes"}
 """Maps the ops that any history of release 0.6 could have to the plug-ins that now declare them."""
@@ -142,6 +151,8 @@ def upgrade_saved(text: bytes, file_name: str) -> bytes:
 def plugins_of_run(run: Mapping[str, Any]) -> set[str]:
     """Returns the plug-ins whose keys the value of a `run` op has. Up to release 0.6, a history did not name them.
 
+    They are needed even if the history names only other plug-ins, or it could pass without their checks.
+
     >>> plugins_of_run({"kubernetes": True, "applications": {}})
     {'kubernetes'}
     """
@@ -155,9 +166,8 @@ def plugins_of_run(run: Mapping[str, Any]) -> set[str]:
     if isinstance(replication := run.get("replication"), dict):
         if any(map(replication.get, MARKER_KEYS.values())):
             plugins.add("kubernetes")
-        if run.get("plugins") is None:
-            # Every run with a primary had its settings checked, and could have a client behind a proxy or Sentinels.
-            plugins |= {"applications", "failover_settings"}
+        if any(map(replication.get, _SETTING_KEYS)):
+            plugins.add("failover_settings")
     return plugins
 
 

@@ -73,8 +73,8 @@ class Declaration:
     Attributes:
         name: The name of its entry point, which histories and other plug-ins use to refer to it.
         summary: One line that says what it adds.
-        needs: The plug-ins that it imports, or whose program sources its files use. Without one of them, it counts as
-            not installed.
+        needs: The plug-ins that it imports, or whose program sources or checks its files use. Without one of them, it
+            counts as not installed.
         extends: The plug-ins that may be missing, because it imports them only in code that they call, such as an
             `Offer`.
     """

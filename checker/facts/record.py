@@ -52,7 +52,6 @@ class HistoryRecord:
         except InvalidValue as error:
             raise InvalidValue(str(error), first.index) from None
         self.run: RunOp = self.first.value
-        self._infers_plugins = first.value.get("plugins") is None
 
     def __len__(self) -> int:
         return 1 + len(self.events) + len(self.cpu_reports) + len(self.remarks) + len(self.clients)
@@ -89,9 +88,8 @@ class HistoryRecord:
                     )
                 if type(op.process) is int:
                     self.clients.append(op)
-                    if op.via and self._infers_plugins:
+                    if op.via and _old_files.PLUGIN_OF_ROUTED_CLIENT not in self.run.plugins:
                         add_plugin(self.run, _old_files.PLUGIN_OF_ROUTED_CLIENT)
-                        self._infers_plugins = False
                 else:
                     self._add(replace(op))
             except InvalidValue as error:

@@ -18,7 +18,7 @@ from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.replication import Replication
 from onethrone.checker.model.schema import LIMITS, RecordedReplication, RunOp
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
-from onethrone.extension import ExtensionPoint, installed
+from onethrone.extension import ExtensionPoint
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.interface import ClientSpec, Ensemble, GuaranteeSpec, Profile, System
 
@@ -130,20 +130,30 @@ def run_value(
 
 
 def with_plugins(value: dict[str, Any], plugins: Iterable[str], clients: ClientSpec | None = None) -> dict[str, Any]:
-    """Completes the value of a `run` op with those of the run's plug-ins that are needed to check and show it."""
+    """Completes the value of a `run` op with those of the run's plug-ins that are needed to check and show it.
+
+    Raises PluginError if one is missing.
+    """
+    if clients and clients.routed:  # a system that was written for release 0.6 has no `Profile.plugins`
+        plugins = [*plugins, _old_files.PLUGIN_OF_ROUTED_CLIENT]
     points = [ExtensionPoint[object](field) for field in ("history", "checks", "fault_types", "report")]
     needed = {name for name in plugins if any(point.of([name]) for point in points)}
-    # A run gets the same checks as an older history with its keys, as far as they are installed. If none is, the empty
-    # list keeps the reader from asking for them.
-    implied = _old_files.plugins_of_run(value)
-    if clients and clients.routed:
-        implied.add(_old_files.PLUGIN_OF_ROUTED_CLIENT)
-    needed |= {name for name in implied if name in installed()}
-    # A system may list every installed guarantee that it does not enforce. The history must not need unused plug-ins.
-    if unenforced := value.get("unjudged"):
-        used = catalog.guarantees(needed)
-        value = value | {"unjudged": [name for name in unenforced if name in used or not catalog.find(name)]}
-    return value | {"plugins": sorted(needed)} if needed or implied else value
+    value = _without_unused_guarantees(value, needed)
+    return value | {"plugins": sorted(needed)} if needed else value
+
+
+def _without_unused_guarantees(value: dict[str, Any], plugins: Iterable[str]) -> dict[str, Any]:
+    """A system may list every installed guarantee that it does not enforce. Unused plug-ins must leave no trace."""
+    value, used = dict(value), catalog.guarantees(plugins)
+
+    def is_kept(name: str) -> bool:
+        return name in used or not catalog.find(name)
+
+    if "unjudged" in value:
+        value["unjudged"] = list(filter(is_kept, value["unjudged"]))
+    if "why" in value:
+        value["why"] = {name: why for name, why in value["why"].items() if is_kept(name)}
+    return value
 
 
 def _specs_by_deadline(profile: Profile) -> dict[str, GuaranteeSpec]:

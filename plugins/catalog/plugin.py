@@ -17,7 +17,8 @@ _STARTABLE = [path for path in _FILES if path.name == "system.toml" and b"\nstar
 PLUGIN = Plugin(
     name="catalog",
     summary="The built-in system files, such as Patroni, Redis and MongoDB.",
-    needs=("conda", "pypi", "system_files"),
+    # The first two check the clients behind a proxy or Sentinels, and the failover settings.
+    needs=("applications", "failover_settings", "conda", "pypi", "system_files"),
     systems=tuple(InstalledFile(path.parent.name, path) for path in _STARTABLE),
     offers=tuple(Offer("system_files", folder.name, partial(Path, folder)) for folder in _FOLDERS),
 )

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from onethrone.checker.model.schema import RunOp
 from onethrone.extension import installed
 from onethrone.harness import Text
-from onethrone.harness.plan.schema import all_hosts, plugins_of
+from onethrone.harness.plan import keys
+from onethrone.harness.plan.schema import all_hosts
 from onethrone.harness.runs.activity import Activity, ActivityPreview
 from onethrone.plugins.compose.application_hint import application_hint
 from onethrone.plugins.compose.names import is_compose
@@ -25,7 +26,7 @@ class ComposeActivity(Activity):
 
     def notices(self, run: RunOp, *, is_live: bool) -> Iterator[Text]:
         """Suggests --application, unless the run already has one."""
-        if is_live or "applications" not in installed() or "applications" in plugins_of(self.plan):
+        if is_live or "applications" not in installed() or "applications" in keys.values_in(self.plan.parts):
             return
         if hint := application_hint(self.system, all_hosts(self.plan)):
             yield hint

@@ -447,6 +447,7 @@ class ComposeSystem(TomlSystem):
             fixed_hosts=len(self._member_names),
             provisional=needs_first_boot(file),
             replication=own.replication,
+            plugins=sorted({*profile.plugins, *own.plugins}),
             reports_from=own.reports_from if self._has_own_patterns else self._default_reports_from(),
         )
 

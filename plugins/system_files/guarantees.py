@@ -11,7 +11,7 @@ With `[replication]`, two guarantees may be given as limits: `durability = 100` 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from onethrone.checker import catalog
 from onethrone.checker.interface import Guarantee, Need
@@ -36,11 +36,23 @@ _WORDS = {
 """The allowed values of the guarantees that accept more than "always"."""
 
 
+def plugins_checking(file: SystemFile) -> set[str]:
+    """Returns the plug-ins that have the file's guarantees, including those that it need not declare."""
+    plugins = catalog.plugins_with(file.guarantees)
+    if file.replication is not None:
+        plugins.add("failover_settings")
+    return plugins
+
+
+def _guarantees_of(file: SystemFile) -> Mapping[str, Guarantee]:
+    return catalog.cluster_guarantees_of(AMONG_SERVERS, plugins_checking(file))
+
+
 def specs_of(file: SystemFile) -> tuple[GuaranteeSpec, ...]:
     """Returns a `GuaranteeSpec` for each guarantee of an election among servers that can apply, declared or not."""
     return tuple(
         spec_of(file, name)
-        for name, guarantee in catalog.cluster_guarantees_of(AMONG_SERVERS).items()
+        for name, guarantee in _guarantees_of(file).items()
         if catalog.declared_as(name) == name
         if file.replication is not None or name in file.guarantees or "replication" not in guarantee.needs
     )
@@ -53,11 +65,16 @@ def spec_of(file: SystemFile, guarantee: str, source: str = "") -> GuaranteeSpec
     deadline comes from.
     """
     deadline_s = UNENFORCED_ROUNDS * file.detect_s
-    default = "always" if catalog.guarantees()[guarantee].presumed else "reported"
+    declared = catalog.guarantees(plugins_checking(file))[guarantee]
+    default = "always" if declared.presumed else "reported"
     if file.guarantees.get(guarantee, default) == "reported":
-        why = NOT_ENABLED if guarantee in _declarable() else "a system file cannot provide the data needed to check it"
+        why = (
+            NOT_ENABLED
+            if guarantee in _declarable(file)
+            else "a system file cannot provide the data needed to check it"
+        )
         return GuaranteeSpec(guarantee, "reported", deadline_s, why=why)
-    if not catalog.guarantees()[guarantee].deadline:
+    if not declared.deadline:
         return GuaranteeSpec(guarantee)
     deadline_s = file.deadline_s(guarantee) or deadline_s
     formula = source or "declared in the system file"
@@ -80,7 +97,7 @@ def limits_of(file: SystemFile) -> dict[str, float]:
 
 def problems(file: SystemFile) -> Iterator[Problem]:
     """Yields the mistakes in `[guarantees]`: unknown names, invalid values, and guarantees that cannot be checked."""
-    declarable, limited = _declarable(), {LIMITS[name] for name in limits_of(file)}
+    declarable, limited = _declarable(file), {LIMITS[name] for name in limits_of(file)}
     for name, value in file.guarantees.items():
         words = _WORDS.get(name, ("always",))
         if (whole := catalog.declared_as(name)) != name:
@@ -89,7 +106,7 @@ def problems(file: SystemFile) -> Iterator[Problem]:
                 name,
                 f"is part of the guarantee {whole}; remove this key, and list any exceptions in known_limits",
             )
-        elif name in catalog.cluster_guarantees_of(AMONG_SERVERS) and name not in declarable:
+        elif name in _guarantees_of(file) and name not in declarable:
             yield Problem(
                 "guarantees", name, "needs a Python plug-in, because patterns cannot provide the data to check it"
             )
@@ -108,16 +125,16 @@ def problems(file: SystemFile) -> Iterator[Problem]:
 def missing_requirements(file: SystemFile) -> dict[str, str | None]:
     """Maps each guarantee that a file can opt into to something that this file lacks to check it, or to None."""
     missing: dict[str, str | None] = {}
-    for name, guarantee in _declarable().items():
+    for name, guarantee in _declarable(file).items():
         if not guarantee.presumed:
             unmet = _unmet_needs(file, guarantee)
             missing[name] = unmet[-1] if unmet else None
     return missing
 
 
-def _declarable() -> dict[str, Guarantee]:
+def _declarable(file: SystemFile) -> dict[str, Guarantee]:
     """Returns the guarantees that a system file can declare, by name: those that need no server internals."""
-    guarantees = catalog.cluster_guarantees_of(AMONG_SERVERS)
+    guarantees = _guarantees_of(file)
     return {
         name: guarantee
         for name, guarantee in guarantees.items()

@@ -310,7 +310,15 @@ class TomlSystem:
             assumptions=self._assumed.notes,
             binding_reports=False,
             reports_from=f"{'the [poll] command and ' if self.polls else ''}the patterns in [patterns]",
+            plugins=self._plugins(),
         )
+
+    def _plugins(self) -> list[str]:
+        """Returns the plug-ins that check this system. Without one of them, a run is refused."""
+        plugins = guarantees.plugins_checking(self._file)
+        if (clients := self._clients()) and clients.routed:
+            plugins.add("applications")
+        return sorted(plugins)
 
     def _replication(self) -> Replication | None:
         """Returns the `[replication]` table with host names and with what was detected on the servers, or None."""

@@ -174,6 +174,6 @@ def test_the_run_op_names_only_the_plugins_that_its_check_needs() -> None:
     assert with_plugins({}, ["idle", "backups"]) == {"plugins": ["backups"]}
 
 
-def test_a_new_run_with_a_primary_needs_only_installed_plugins(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("onethrone.harness.results.run_op.installed", dict)
-    assert _old_files.plugins_of_run(with_plugins({"replication": {}}, [])) == set()
+def test_a_primary_needs_a_plug_in_only_for_its_failover_settings() -> None:
+    assert _old_files.plugins_of_run({"replication": {"holds_lock": True}}) == set()
+    assert _old_files.plugins_of_run({"replication": {"ineligible": ["n3"]}, "plugins": []}) == {"failover_settings"}

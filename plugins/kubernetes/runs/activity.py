@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from onethrone.checker.model.schema import RunOp
 from onethrone.extension import installed
 from onethrone.harness import Message, Option, Text
-from onethrone.harness.plan.schema import plugins_of
+from onethrone.harness.plan import keys
 from onethrone.harness.runs.activity import Activity
 from onethrone.plugins.kubernetes.plan.schema import kubernetes_of
 
@@ -21,7 +21,7 @@ class KubernetesActivity(Activity):
 
     def notices(self, run: RunOp, *, is_live: bool) -> Iterator[Text]:
         """Suggests --application for a cluster that is only known by its leader's label."""
-        could_add = "applications" in installed() and "applications" not in plugins_of(self.plan)
+        could_add = "applications" in installed() and "applications" not in keys.values_in(self.plan.parts)
         if could_add and kubernetes_of(self.plan).leader_label:
             option = Option("application", "http://SERVICE:PORT/PATH")
             yield Message("a label does not show whether the cluster serves requests; to check that, add ", option)
