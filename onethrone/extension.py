@@ -16,14 +16,15 @@ changes nothing. This module imports nothing else from Onethrone, which lets the
 from __future__ import annotations
 
 import importlib.util
+import os
+import pkgutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import TYPE_CHECKING, Generic, NoReturn, TypeAlias, TypeVar, cast
-
-if TYPE_CHECKING:
-    from importlib.metadata import EntryPoint
+from importlib.machinery import PathFinder
+from typing import Generic, NamedTuple, NoReturn, TypeAlias, TypeVar, cast
 
 __all__ = [
     "NO_PARTS",
@@ -294,11 +295,9 @@ def require_extra(extra: str, module: str, purpose: str) -> None:
 
 @cache
 def _discover() -> tuple[dict[str, Declaration], dict[str, str]]:
-    from importlib.metadata import entry_points  # slow to import
-
     found: dict[str, Declaration] = {}
     problems: dict[str, str] = {}
-    for entry in entry_points(group=GROUP):
+    for entry in _entry_points():
         try:
             plugin = _load(entry)
         except Exception as error:  # noqa: BLE001 - a broken plug-in must not break the runs that do not use it
@@ -314,13 +313,54 @@ def _discover() -> tuple[dict[str, Declaration], dict[str, str]]:
     return usable, problems
 
 
-def _load(entry: EntryPoint) -> Declaration | None:
+class _Entry(NamedTuple):
+    name: str
+    value: str
+
+
+def _entry_points() -> Iterator[_Entry]:
+    """Yields the entry points of `GROUP`.
+
+    `importlib.metadata` would add a fifth to the time of `--help`, so we read ordinary installations ourselves.
+    """
+    has_archives = any(os.path.isfile(path) or str(path).endswith(".egg") for path in sys.path)
+    if has_archives or any(hasattr(one, "find_distributions") for one in sys.meta_path if one is not PathFinder):
+        from importlib.metadata import entry_points
+
+        yield from (_Entry(entry.name, entry.value) for entry in entry_points(group=GROUP))
+        return
+    for folder in _metadata_folders():
+        with suppress(OSError), open(f"{folder}/entry_points.txt", encoding="utf-8", errors="replace") as file:
+            section = ""
+            for line in map(str.strip, file):
+                name, _, value = line.partition("=")
+                if line.startswith("["):
+                    section = line.strip("[]")
+                elif section == GROUP and value and not line.startswith("#"):
+                    yield _Entry(name.strip(), value.strip())
+
+
+def _metadata_folders() -> Iterable[str]:
+    """Returns one folder for each installed package. As with imports, the first copy on `sys.path` wins."""
+    folders: dict[str, str] = {}
+    for path in sys.path:
+        with suppress(OSError):
+            for name in os.listdir(path or "."):
+                if name.endswith((".dist-info", ".egg-info")):
+                    package = name.rpartition(".")[0].partition("-")[0].lower().replace(".", "_")
+                    folders.setdefault(package, os.path.join(path, name))
+    return folders.values()
+
+
+def _load(entry: _Entry) -> Declaration | None:
     """Returns None for a stale entry point, whose module or folder was deleted."""
+    target = entry.value.partition("[")[0].replace(" ", "")  # without the extras
+    module = target.partition(":")[0]
     try:
-        plugin = entry.load()
+        plugin = pkgutil.resolve_name(target)
     except ModuleNotFoundError as error:
         # Only if the module itself or one of its packages is missing. A missing dependency is an error to report.
-        if f"{entry.module}.".startswith(f"{error.name}."):
+        if f"{module}.".startswith(f"{error.name}."):
             return None
         raise
     if not isinstance(plugin, Declaration) or plugin.name != entry.name:

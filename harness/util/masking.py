@@ -15,7 +15,6 @@ Code that learns a secret calls `hide`. Output and files from hosts, the history
 from __future__ import annotations
 
 import base64
-import html
 import itertools
 import json
 import mmap
@@ -76,6 +75,8 @@ def _after_first_byte(form: bytes) -> bytes:
 
 def _forms(secret: str) -> Iterator[str]:
     """Yields the ways in which a secret may appear in a text: literal, escaped, URL-encoded, in hex and in Base64."""
+    import html  # slow to import, and every command loads this module
+
     lines = secret.strip().splitlines()
     for part in (line.strip() for line in lines if len(lines) == 1 or len(line.strip()) > WORD_CHARS_MAX):
         escaped = json.dumps(part, ensure_ascii=False)[1:-1]
