@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Sequence
 from contextlib import ExitStack, nullcontext, redirect_stdout
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -104,7 +105,6 @@ def _print_outcome(outcome: RunOutcome, schedule: Path | None, as_json: bool, pr
     from onethrone.harness.report.extension import page_extensions
     from onethrone.harness.report.next_steps import make_briefing
     from onethrone.harness.results.best_effort import warn_on_error
-    from onethrone.harness.runs.series.reproduction import Reproduction, compare_with_original
 
     remarks = []
     if not outcome.failure:
@@ -119,23 +119,26 @@ def _print_outcome(outcome: RunOutcome, schedule: Path | None, as_json: bool, pr
         progress.print("")
     for remark in remarks:
         click.echo(f"{remark.text}\n")
-    replay = Reproduction()
+    comparison: Sequence[str] = ()
+    retry = ""
     if schedule and not outcome.failure:
+        from onethrone.harness.runs.series.reproduction import compare_with_original
+
         with warn_on_error(f"{path}: cannot compare the run with the original run"):
-            replay = compare_with_original(schedule, folders.resolve(path), outcome.verdict)
+            comparison, retry = compare_with_original(schedule, folders.resolve(path), outcome.verdict)
     if not progress.verbose:
         text = conclusion(
             path,
             outcome.verdict,
             with_explanation=with_explanation,
-            replay=replay.lines,
-            next_command=replay.retry_command,
+            replay=comparison,
+            next_command=retry,
             follows_error=bool(outcome.failure),
         )
         click.echo(outcome.with_failure_and_repair(text))
         return
-    if replay.lines:
-        rows: list[Row] = [("Replay", replay.lines), ("Next", replay.retry_command)]
+    if comparison:
+        rows: list[Row] = [("Replay", comparison), ("Next", retry)]
         click.echo(with_rows("Compared with the original run:", rows) + "\n")
     click.echo(outcome.summary)
     if with_explanation and outcome.verdict.findings:

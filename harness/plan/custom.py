@@ -28,7 +28,7 @@ import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from onethrone import _old_files
 from onethrone.checker import catalog
@@ -43,9 +43,11 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
 from onethrone.harness.util.formats.toml import did_you_mean
-from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.workers import WorkloadOptions
+
+if TYPE_CHECKING:
+    from onethrone.harness.workloads.custom import Client, CustomOperations, CustomWorkload
 
 Kind = Literal["guarantee", "workload"]
 
@@ -100,6 +102,8 @@ def workload_of(
     is_member: Callable[[str], bool] = lambda _: True,
 ) -> CustomWorkload:
     """Creates the plan's custom workload without starting it. Raises UsageError."""
+    from onethrone.harness.workloads.custom import CustomWorkload
+
     table = plan.workload
     options = WorkloadOptions(
         table.workers, table.rate_per_s, table.deadline_s or CLIENT_TIMEOUT_S, plan.seed, is_member
@@ -231,6 +235,8 @@ def _checked(code: Any, kind: Kind) -> Any:
     if kind == "guarantee" and (inspect.isclass(code) or not callable(code)):
         raise UsageError(f"{name} is not a guarantee; expected a function that takes the ops and yields violations")
     if kind == "workload":
+        from onethrone.harness.workloads.custom import Client
+
         if not (inspect.isclass(code) and issubclass(code, Client)):
             raise UsageError(f"{name} is not a workload; expected a subclass of onethrone.Client (not an instance)")
         for method in ("generate", "invoke"):

@@ -135,7 +135,7 @@ def test_a_wrong_declaration_is_an_error(extension: Any, message: str) -> None:
         ("leases", {"lease": {}}, None),
         ("kubernetes", {"kubernetes": True}, None),
         ("incidents", {"imported": {}}, None),
-        ("failover_settings", {"replication": {}}, None),
+        ("failover_settings", {"replication": {"ineligible": ["n3"]}}, None),
         ("kubernetes", {}, {"process": "controller", "type": "info", "f": "voters", "value": {"count": 2}}),
         ("applications", {}, {"process": 9, "type": "invoke", "f": "create", "value": 99, "via": "haproxy"}),
     ],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 
@@ -44,6 +45,7 @@ USES = {
     "serve --help": ("serve",),
 }
 """Command lines, and the plug-ins that they use."""
+INSTALLATIONS = sorted(set(USES.values()))
 
 
 @pytest.fixture(scope="module")
@@ -63,19 +65,38 @@ def with_all(project: Path) -> dict[str, CommandResult]:
     return {line: result.expect(0, 1, 2) for line, result in zip(USES, results, strict=True)}
 
 
+@pytest.mark.parametrize("kept", INSTALLATIONS, ids=lambda kept: "+".join(kept) or "core")
+def test_a_plug_in_works_with_only_those_that_it_needs(
+    kept: tuple[str, ...], project: Path, with_all: dict[str, CommandResult], tmp_path: Path
+) -> None:
+    assert_only_users_are_affected(set(PLUGINS) - extension.with_needs(kept), project, with_all, tmp_path)
+
+
+@pytest.mark.long_journey  # it takes two minutes, and the test above makes the same deletions several at a time
 @pytest.mark.parametrize("name", PLUGINS)
 def test_deleting_a_plug_in_affects_only_those_who_use_it(
     name: str, project: Path, with_all: dict[str, CommandResult], tmp_path: Path
 ) -> None:
     deleted = {other for other in PLUGINS if name in extension.with_needs([other])}
-    results = PartialCopy(tmp_path, deleted).run(project, *USES)
+    assert_only_users_are_affected(deleted, project, with_all, tmp_path)
+
+
+def assert_only_users_are_affected(
+    deleted: set[str], project: Path, with_all: dict[str, CommandResult], folder: Path
+) -> None:
+    results = PartialCopy(folder, deleted).run(project, *USES)
     for (line, used), result in zip(USES.items(), results, strict=True):
         if deleted.intersection(used):
             assert result.code == 254, f"{line}\n{result.stderr}"
         else:
             assert result.code == with_all[line].code, f"{line}\n{result.stderr}"
             if "--help" not in line:  # it lists the options of other plug-ins
-                assert result.stdout == with_all[line].stdout, line
+                assert without_paths(result.stdout) == without_paths(with_all[line].stdout), line
+
+
+def without_paths(text: str) -> str:
+    """Hides the folders of the installation and of temporary files."""
+    return re.sub(r"/\S+/", "/", text)
 
 
 def test_the_core_alone_finds_a_bug_and_hands_it_over(tmp_path: Path) -> None:
@@ -98,7 +119,7 @@ def test_the_core_alone_finds_a_bug_and_hands_it_over(tmp_path: Path) -> None:
 @pytest.mark.lab
 def test_the_core_alone_runs_a_campaign(tmp_path: Path) -> None:
     core = PartialCopy(tmp_path, PLUGINS)
-    line = "campaign --hosts lab:3 --runs 1 --time-limit 20 --speedup 1 --seed 1 --json"
+    line = "campaign --hosts lab:3 --for 90s --jobs 1 --time-limit 20 --speedup 1 --seed 1 --json"
     (result,) = core.run(tmp_path, line)
     folder = tmp_path / result.expect(0, 2).json["folder"]
     assert (folder / "report.html").exists()

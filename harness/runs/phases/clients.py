@@ -11,7 +11,6 @@ from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.faults.loads import Loads
 from onethrone.harness.runs.phases.context import RunContext
-from onethrone.harness.workloads.custom import CustomOperations
 from onethrone.harness.workloads.driver_restarts import backoff_limit_s
 from onethrone.harness.workloads.interface import SocketLike
 from onethrone.harness.workloads.own_range import random_offset
@@ -85,6 +84,8 @@ def create_custom_workload(context: RunContext) -> Workload | None:
     plan = context.plan
     if not plan.workload.custom_client:
         return None
+    from onethrone.harness.workloads.custom import CustomOperations
+
     port = custom.load(plan.workload.custom_client, "workload").port
     hosts = [host for host in context.host_names if host not in context.monitor.contenders] or context.host_names
     hosts = [host for host in hosts if host not in context.run_op.without_data]

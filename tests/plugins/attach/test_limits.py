@@ -9,6 +9,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.harness.hosts import STATE_DIRECTORY
+from onethrone.harness.hosts.injector_archive import injector_archive
 from onethrone.harness.hosts.leftovers import clean
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
@@ -117,8 +118,11 @@ def test_a_server_that_does_not_start_again_ends_the_faults_and_is_named_until_i
 
     with Remote("n1", lab.ssh_config) as remote:
         assert "is down" in "".join(clean(remote, STATE_DIRECTORY)["stuck"].values())
-        serve = f"python3 {STATE_DIRECTORY}/toy-*/injector/*.pyz serve --dir {STATE_DIRECTORY}/next/injector 2>&1"
-        assert "an earlier run left faults on this host" in remote.run(serve, check=False).text
+        # The next run tries to start the server again, although its own injector has no code for that.
+        remote.put(injector_archive(), "/run/plain.pyz")
+        serve = f"python3 /run/plain.pyz serve --dir {STATE_DIRECTORY}/next/injector 2>&1"
+        refusal = remote.run(serve, check=False).text
+        assert "an earlier run left faults on this host: the server of /run/toy.pid is down" in refusal
         remote.run(START)
         wait_until_ready(lab, "n1")
         result = clean(remote, STATE_DIRECTORY)
