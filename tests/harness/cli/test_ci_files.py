@@ -54,7 +54,7 @@ def test_a_passing_run_has_no_failure_and_skips_what_was_not_checked() -> None:
 def test_a_violated_guarantee_fails_with_its_explanation() -> None:
     assert onethrone("check", BAD, *FILES) == 1
     assert [name for name, tag in outcomes().items() if tag == "failure"] == [VERDICT, "unique-leader"]
-    assert f"rerun: onethrone check {BAD}" in ET.parse(JUNIT).findtext(".//failure", "")
+    assert f"rerun: onethrone check {BAD.resolve()}" in ET.parse(JUNIT).findtext(".//failure", "")
     assert "| unique-leader | **violated 1 time** |" in SUMMARY.read_text()
     assert "### What happened" in SUMMARY.read_text()
 

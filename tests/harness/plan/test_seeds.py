@@ -16,7 +16,7 @@ from onethrone.harness.runs.options import plan_of
 from tests.harness.plan.planning import planned
 from tests.support.outputs import command
 
-LAB = 'system = "etcd"\nhosts.make = "lab:3"\n'
+LAB = 'system = "onethrone"\nhosts.make = "lab:3"\n'
 
 
 @pytest.fixture(autouse=True)
@@ -34,7 +34,7 @@ def test_a_plan_without_a_seed_gets_a_new_one_that_its_saved_copy_keeps() -> Non
 
 def test_a_plan_and_the_same_options_have_the_same_defaults() -> None:
     Path("plan.toml").write_text(f"seed = 0\n{LAB}")
-    assert planned(plan="plan.toml") == planned(hosts="lab:3", seed=0)
+    assert planned(plan="plan.toml") == planned(system="onethrone", hosts="lab:3", seed=0)
 
 
 def test_seed_0_overrides_the_plan_for_a_schedule_from_python() -> None:
@@ -67,7 +67,7 @@ def first_seed(path: Path) -> int:
         return campaign._new_plan(options).seed
 
 
-@pytest.mark.parametrize("words", [[], ["--system", "etcd"]], ids=["template", "short"])
+@pytest.mark.parametrize("words", [[], ["--system", "onethrone"]], ids=["template", "short"])
 def test_a_campaign_gets_new_seeds_unless_its_plan_has_one(
     words: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -55,7 +55,7 @@ NAMES = ("n1", "n2", "n3")
 MINE = "--yes-i-own-these-hosts"
 TOUCH = "touch marker"
 PYTHON = "open('marker', 'w').close()\n"
-PLUG_IN = f"{PYTHON}from onethrone.plugins.etcd.system import Etcd as X\n"
+PLUG_IN = f"{PYTHON}from tests.toys.claimant import Claimant as X\n"
 DESCRIBED = f"user = 'root'\nstart = '{TOUCH}'\n[patterns]\nleads = 'leads (?P<epoch>\\d+)'\n"
 
 Command = Callable[..., tuple[object, str]]

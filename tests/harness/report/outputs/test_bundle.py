@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from importlib import resources
-
 import pytest
 
 from onethrone.harness.report.outputs.bundle import BundleError, bundle
-from onethrone.harness.report.outputs.page import scripts
-from tests.support.page_scripts import LAYERS
 
 WORDS = "export const clock = (us) => `${us} µs`;\n"
 AXIS = "import { clock } from './words.js';\nexport const label = () => clock(3);\n"
@@ -91,19 +87,3 @@ def test_modules_that_do_not_fit_together_are_refused_with_the_module_and_the_li
     with pytest.raises(BundleError) as refused:
         bundle(sources, "a.js")
     assert str(refused.value).startswith(says)
-
-
-def served() -> dict[str, str]:
-    """The modules of the pages of `onethrone serve`, some of which are the report's."""
-    from onethrone.plugins.serve.app import STATIC
-
-    return {
-        name: (resources.files(package) / "static" / name).read_text()
-        for name, (package, _) in STATIC.items()
-        if name.endswith(".js")
-    }
-
-
-@pytest.fixture(params=["report", "serve"])
-def sources(request: pytest.FixtureRequest) -> dict[str, str]:
-    return served() if request.param == "serve" else scripts() | LAYERS
