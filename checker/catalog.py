@@ -209,6 +209,11 @@ def declared_as(name: str) -> str:
     return guarantee.declared_with or name
 
 
+def is_from_plugin(name: str) -> bool:
+    """Returns True if a plug-in declares this guarantee."""
+    return name not in CORE_RANKS and find(name) is not None
+
+
 def is_opt_in(name: str) -> bool:
     """Returns True if this guarantee is only enforced for a system that declares it."""
     guarantee = find(name)

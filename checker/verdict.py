@@ -123,7 +123,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     stopped_early: EarlyStop | None = None
     """When and why the run stopped injecting faults, if it skipped some."""
     plugins: tuple[str, ...] = ()
-    """The plug-ins that the run used. `results.json` omits them, so a saved verdict has only those that show in it."""
+    """The plug-ins that the run used. `results.json` omits them, so they are read from the history next to it."""
     parts: Parts = NO_PARTS
     """The plug-ins' own data (`checker.checks.VerdictPart`)."""
 

@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker import catalog
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import host_shrink, journal, retention
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp
@@ -296,8 +297,10 @@ class CampaignState:
             self._log(f"{group.id}  another symptom of {others[0].id}: {impact}")
         else:
             progress.current().announce(f"{group.id}  new failure in {group.target}{planted}: {impact}")
-        run = group.failure.folder
-        if run and registry.is_simulated(group.failure.signature.system) and not group.failure.signature.is_custom:
+        run, signature = group.failure.folder, group.failure.signature
+        # The simulator checks only the core's guarantees.
+        needs_hosts = signature.is_custom or catalog.is_from_plugin(signature.guarantee)
+        if run and registry.is_simulated(signature.system) and not needs_hosts:
             for kind in follow_up.KINDS:
                 self._plan(Job(f"{group.id}-{kind}", kind, SIMULATOR, group=group.id, run=run))
         elif run:

@@ -507,8 +507,8 @@ def _changed_target(options: _Options, table: Document) -> Document:
         run = toml_document.decode({key: table[key] for key in ("system",) if key in table}, Plan, problems)
         if not problems:  # otherwise loading the plan reports them, with their lines
             changed["system"] = _target_table(with_settings(run, options.changes), [])["system"]
-    if "plugins" in options.run_options:
-        changed["plugins"] = list(options.run_options["plugins"])
+    if "plugins" in options.run_options and isinstance(own := table.get("plugins", []), list):
+        changed["plugins"] = own + [name for name in options.run_options["plugins"] if name not in own]
     if options.for_targets:
         run = plugin_options.applied(Plan(), options.run_options)
         changed = plugin_options.with_keys(changed, run, options.for_targets)

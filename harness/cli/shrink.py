@@ -386,14 +386,24 @@ def _plan_on_hosts(run: Path, trusted: bool, guarantee: str, supplied: supplies.
     plan = read(file)
     guarantee = guarantee or next(iter(violated_guarantees(file.with_name("results.json")) or ()), "")
     is_custom = guarantee in map(custom.name_of, plan.guarantees or ())  # the simulator runs no code of the user's
-    if not is_custom and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
+    needs_hosts = is_custom or _is_checked_by_plugin(guarantee, file.parent)
+    if not needs_hosts and {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:
         return None  # the simulator needs nothing that the plan brings
     if is_custom:
         require_repeatable_violation(file.parent, guarantee, "shrink")
     plan = checks.check(load(file, Trust(trusted), of_run=True, supplied=supplied), file)
-    return (
-        custom.for_search(plan, guarantee) if is_custom or not registry.is_simulated(plans.system_name(plan)) else None
-    )
+    if not needs_hosts and registry.is_simulated(plans.system_name(plan)):
+        return None
+    return custom.for_search(plan, guarantee)
+
+
+def _is_checked_by_plugin(goal: str, run: Path) -> bool:
+    """Returns True if the goal, or else the run's worst finding, is a plug-in's, which the simulator cannot find."""
+    from onethrone.harness.results import verdict_file
+
+    if not goal and (verdict := verdict_file.read(run / "results.json")):
+        goal = next(iter(goals.of_verdict(verdict)), "")
+    return catalog.is_from_plugin(goals.guarantee_of(goal))
 
 
 def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:

@@ -82,6 +82,8 @@ def with_plugins_of_faults(plan: Plan) -> Plan:
 
     Otherwise, shrinking away a plug-in's last fault would also drop its guarantees.
     """
+    if not (plan.nemesis.schedule or plugins_naming(plan.nemesis.faults, plan.nemesis.scenarios or ())):
+        return plan  # without creating the system, which can be slow
     lasting = plugins_of(plan.replace(nemesis=NemesisPlan()))
     added = [name for name in plugins_of(plan) if name not in lasting]
     return plan.replace(plugins=(*(plan.plugins or ()), *added) or None)

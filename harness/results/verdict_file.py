@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from onethrone.checker.catalog import CORE_RANKS, level_of, saved_violation_fails
-from onethrone.checker.checks import CHECKS
+from onethrone.checker.checks import CHECKS, Checks
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.model.results import Result
+from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import Verdict, check
-from onethrone.extension import NO_PARTS, Parts, unless_broken
+from onethrone.extension import Parts, unless_broken
 from onethrone.harness.results import run_op, version
 from onethrone.harness.util.filesystem import files
 
@@ -32,12 +33,15 @@ def text(verdict: Verdict, **more: object) -> str:
 
 
 def read(file: Path) -> Verdict | None:
-    """Returns the verdict saved in a file, or None if the file is missing, corrupted, or in a format before 0.3."""
+    """Returns the verdict saved in a file, or None if the file is missing, corrupted, or in a format before 0.3.
+
+    Raises PluginError if the history next to it needs a missing plug-in, since only that can rate its own findings.
+    """
     try:
         fields = json.loads(files.read_saved(file, "results.json"))
         results = [result | {"name": name} for name, result in fields["results"].items()]
         verdict = msgspec.convert(fields | {"results": results}, Verdict)
-        verdict.plugins, verdict.parts = _plugins_in(fields)
+        verdict.plugins, verdict.parts = _plugins_in(fields, run_op.run_of(file.parent))
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None
     for result in verdict.results:
@@ -45,22 +49,31 @@ def read(file: Path) -> Verdict | None:
     return verdict
 
 
-def _plugins_in(fields: dict[str, Any]) -> tuple[tuple[str, ...], Parts]:
-    """Returns the installed plug-ins that have a result or a part in a saved verdict, and their parts."""
+def _plugins_in(fields: dict[str, Any], run: RunOp | None) -> tuple[tuple[str, ...], Parts]:
+    """Returns the plug-ins that the run names or that show in its saved verdict, and their parts."""
     keys = fields.keys() - {*Verdict.__struct_encode_fields__, *_DERIVED_KEYS}
-    names = fields["results"].keys() - CORE_RANKS.keys()
-    if not (keys or names):  # spares a plain verdict the import of every plug-in's checks
-        return (), NO_PARTS
-    plugins, parts = [], []
-    for plugin, load in CHECKS.installed():
-        if (checks := unless_broken(load)) is None:
-            continue
-        if checks.part_type and keys.intersection(checks.part_type.__struct_encode_fields__):
+    names = fields["results"].keys() - CORE_RANKS.keys() - set(run.custom_guarantees if run else ())
+    plugins, parts = set(run.plugins if run else ()), []
+    candidates = _checks_to_try(sorted(plugins))
+    while (keys or names) and (candidate := next(candidates, None)):  # each one costs an import
+        plugin, checks = candidate
+        if checks.part_type and (own_keys := keys.intersection(checks.part_type.__struct_encode_fields__)):
             parts.append(msgspec.convert(fields, checks.part_type))
-            plugins.append(plugin)
-        elif any(guarantee.name in names for guarantee in checks.guarantees):
-            plugins.append(plugin)
-    return tuple(plugins), Parts(*parts)
+            plugins.add(plugin)
+            keys -= own_keys
+        if own_names := names.intersection(guarantee.name for guarantee in checks.guarantees):
+            plugins.add(plugin)
+            names -= own_names
+    return tuple(sorted(plugins)), Parts(*parts)
+
+
+def _checks_to_try(named: list[str]) -> Iterator[tuple[str, Checks]]:
+    """Yields the checks of these plug-ins, and then all others, because the history may be old or deleted."""
+    declared = CHECKS.installed()
+    yield from ((plugin, load()) for plugin, load in declared if plugin in named)
+    for plugin, load in declared:
+        if plugin not in named and (checks := unless_broken(load)):
+            yield plugin, checks
 
 
 def _demote_unenforced(result: Result) -> None:

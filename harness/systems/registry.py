@@ -16,7 +16,7 @@ import importlib.util
 import os
 import re
 import sys
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from pathlib import Path
 
 import msgspec
@@ -30,6 +30,7 @@ from onethrone.harness.systems.logs.log_formats import LogFormat, LogFormatFiles
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 from onethrone.harness.systems.notation import FILES, NO_IMAGES
 from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.filesystem.saved_copies import content_of
 from onethrone.harness.util.formats import toml
 
 SYSTEMS: ExtensionPoint[Named[type[System]] | InstalledFile] = ExtensionPoint("systems")
@@ -166,9 +167,15 @@ def refuse_path(path: Path) -> None:
 def _has_key(name: str, key: str) -> bool:
     """Returns True if `name` is the path of a readable TOML file that has this top-level key."""
     try:
-        return name.endswith(FILE) and key in toml.read(Path(name), noun="system file")
+        return name.endswith(FILE) and key in _keys_in(name, content_of(Path(name)))
     except UsageError:
         return False
+
+
+@lru_cache(maxsize=32)
+def _keys_in(name: str, _content: bytes) -> frozenset[str]:
+    # Planning one run asks hundreds of times. The content is part of the cache's key, because the file may be edited.
+    return frozenset(toml.read(Path(name), noun="system file"))
 
 
 def absolute(name: str, folder: Path) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.errors import UsageError
+from onethrone.extension import require
 from onethrone.harness.plan import original_system, system_inputs
 from onethrone.harness.plan.left_out import MARKER
 from onethrone.harness.reproduce.pack.inputs import InputFile, Inputs, Packing, is_secret_copy
@@ -25,6 +26,8 @@ class SystemFilePacking(Packing):
 
     def mark_files(self, inputs: Inputs) -> None:
         for system in inputs.of_kind("system"):
+            if "compose" in system.data:
+                require(["compose"])  # only that plug-in finds the secrets in the files that containers mount
             settings = _settings_for(inputs, system.path)
             _choose_tables(system.data, settings)
             _mark_secret_files(inputs, system, settings)

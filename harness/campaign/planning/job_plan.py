@@ -10,7 +10,15 @@ from onethrone.harness.campaign.planning.plan import HOSTS_CANNOT, CampaignPlan,
 from onethrone.harness.campaign.planning.rotation import combinations
 from onethrone.harness.campaign.planning.swarm import PAIRS_PER_SCENARIO, takes_long
 from onethrone.harness.plan import thresholds
-from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, plugins_of, system_of, time_limit_s
+from onethrone.harness.plan.schema import (
+    Plan,
+    ensemble_of,
+    host_names,
+    plugins_of,
+    system_of,
+    time_limit_s,
+    with_plugins_of_faults,
+)
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.nemesis.fault_types.backends import POWER
 from onethrone.nemesis.faults import FAULT_TYPES, backends_of
@@ -26,12 +34,12 @@ def plan_of(plan: CampaignPlan, job: Job) -> Plan:
     """Returns the plan of a job's run, with the job's scenarios and the spare hosts and extra time that they need."""
     run = _with_all_scenarios(plan, job)
     if not job.scenarios:
-        return run
+        return with_plugins_of_faults(run)
     if job.has_spares:
         run = _with_spares(run)
     if more_s := extra_s(plan, job):
         run = run.with_key("time.limit_s", time_limit_s(run, system_of(run)) + more_s)
-    return run.with_key("nemesis.scenarios", _rounds(job))
+    return with_plugins_of_faults(run.with_key("nemesis.scenarios", _rounds(job)))
 
 
 def _rounds(job: Job) -> tuple[str, ...]:

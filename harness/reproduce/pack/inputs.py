@@ -25,10 +25,13 @@ from urllib.parse import unquote
 
 import tomli_w
 
-from onethrone.extension import ExtensionPoint, Loader, PluginError
+from onethrone import _old_files
+from onethrone.extension import ExtensionPoint, Loader, PluginError, require
 from onethrone.harness import UsageError
+from onethrone.harness.plan import keys as plan_keys
 from onethrone.harness.plan import left_out, original_system, supplies
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, SECRET, Item
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import shrink_file
 from onethrone.harness.systems import registry
 from onethrone.harness.util import masking, secret_detection
@@ -155,6 +158,18 @@ def packers() -> list[Packing]:
     return [planning.packing() for planning in declared if planning.packing]
 
 
+def _require_plugins(plan: Mapping[str, Any]) -> None:
+    """Raises PluginError if a plan, which may be corrupt, seems to use a plug-in that is missing."""
+    if isinstance(named := plan.get("plugins"), list):
+        require(map(str, named))
+    tables = {key: value for key, value in plan.items() if value and isinstance(value, dict | list)}
+    _old_files.drop_unused_tables(tables)
+    if unknown := tables.keys() - {*Plan.__struct_fields__, *plan_keys.declared(), *_old_files.PLAN_KEYS_BEFORE_0_4}:
+        raise PluginError(
+            f"no plug-in can find the secrets in the plan key {min(unknown)!r}. Install the one that the run used."
+        )
+
+
 class Inputs:
     """The files of a pack that are needed to repeat the run. Its methods replace secrets and paths in memory.
 
@@ -198,6 +213,7 @@ class Inputs:
     def _read(self, paths: Mapping[str, Path]) -> None:
         """Loads the plan, the system files with their copied files, and the generated tests from among `paths`."""
         plan = toml.read(paths[PLAN])
+        _require_plugins(plan)
         self._inputs[PLAN] = InputFile(paths[PLAN], "plan", plan)
         self.settings = dict(_settings_of(plan))
         for system in left_out.systems_of(plan):

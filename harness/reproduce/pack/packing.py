@@ -56,6 +56,7 @@ class Pack:
 def pack(run: Path, out: Path | None = None) -> Pack:
     """Writes a run as a zip file without its secrets, to `out` or under a default name. Raises UsageError."""
     folder, result = packed_run.run_folder(run), Pack()
+    run_op.run_of(folder)  # raises PluginError if a plug-in is missing, whose secrets nobody else would find
     with files.temporary_folder() as scratch:
         # The commands in a new report name this folder, so it is called what the receiver's will be.
         copy = scratch / packed_run.folder_of(out or Path(packed_run.name_of(folder))).name
