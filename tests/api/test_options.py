@@ -76,7 +76,7 @@ def test_the_key_of_an_option_is_one_of_the_plan(key: str) -> None:
         ({"hosts": "lab:7", "schedule": {"faults": [], "servers": 5}}, "lab:7"),
         ({"schedule": {"faults": [], "servers": 5}}, "lab:5"),
         ({"schedule": [KILL]}, "lab:3"),
-        ({"store": "etcd", "candidate": "sleep 9", "stores": 3}, "lab:6"),
+        pytest.param({"store": "etcd", "candidate": "sleep 9", "stores": 3}, "lab:6", marks=pytest.mark.needs_plugins),
     ],
 )
 def test_without_hosts_a_lab_of_the_right_size_is_made(options: dict[str, Any], hosts: str) -> None:
@@ -95,6 +95,7 @@ def test_python_values_mean_what_the_texts_of_flags_mean() -> None:
     assert values.system_settings != plan(seed=0).system_settings
 
 
+@pytest.mark.needs_plugins
 def test_temporary_files_last_as_long_as_the_resources() -> None:
     with ExitStack() as resources:
         made, _ = plan_of({"store": "etcd", "candidate": "sleep 9", "schedule": [KILL]}, resources)
@@ -122,7 +123,7 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
         ({"hosts": ""}, "hosts: the value is empty"),
         ({"hosts": []}, "hosts: the value is empty"),
         ({"system": "etdc"}, "system: unknown system 'etdc'"),
-        ({"store": "etcd"}, "`store` needs `candidate`"),
+        pytest.param({"store": "etcd"}, "`store` needs `candidate`", marks=pytest.mark.needs_plugins),
         ({"repeat": "times"}, "repeat: there is no schedule to repeat"),
         ({"schedule": [KILL], "faults": ["pause"]}, "schedule: the schedule has no fault of type pause"),
         ({"hosts": ["a", "b", "c"]}, "add yes_i_own_these_hosts=True"),
@@ -130,9 +131,15 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
         ({"schedule": "gone.json"}, "`schedule` gone.json: there is no such file"),
         ({"plan": "empty.toml"}, 'Pass hosts="lab:5"'),
         ({"faults": ["host-clock"]}, "add allow_host_clock=True"),
-        ({"pypi": ["redis"]}, "`pypi` needs `application`, or `candidate`"),
-        ({"system": "etcd", "lease_time_s": 3}, "`lease_time_s` cannot be combined with the system etcd"),
-        ({"system": "zookeeper@3.9.4"}, "does not download"),
+        pytest.param(
+            {"pypi": ["redis"]}, "`pypi` needs `application`, or `candidate`", marks=pytest.mark.needs_plugins
+        ),
+        pytest.param(
+            {"system": "etcd", "lease_time_s": 3},
+            "`lease_time_s` cannot be combined with the system etcd",
+            marks=pytest.mark.needs_plugins,
+        ),
+        pytest.param({"system": "zookeeper@3.9.4"}, "does not download", marks=pytest.mark.needs_plugins),
         ({"hosts": "a,b,c", "ssh_config": "odd", "yes_i_own_these_hosts": True}, 'use ssh="openssh"'),
     ],
 )

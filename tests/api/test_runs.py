@@ -100,7 +100,11 @@ def test_what_is_no_run_is_refused(read: Any) -> None:
         ({"time_limit_s": 2}, "too short|at least"),
         ({"time_limit_s": 90_000}, "time_limit_s: must be at most 86400"),
         ({"repeat": "times"}, "no schedule to repeat"),
-        ({"schedule": [KILL | {"targets": "waiting"}]}, "^schedule: f1: waiting only applies to candidates"),
+        pytest.param(
+            {"schedule": [KILL | {"targets": "waiting"}]},
+            "^schedule: f1: waiting only applies to candidates",
+            marks=pytest.mark.needs_plugins,
+        ),
     ],
 )
 def test_a_wrong_simulation_is_refused_and_leaves_nothing(options: dict[str, Any], error: str) -> None:

@@ -95,6 +95,7 @@ def zsh(here: Path) -> Iterator[Shell]:
         yield shell
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_bash_completes_commands_options_bugs_fault_types_systems_and_runs(bash: Shell) -> None:
     bash.completes("onethrone simu", "onethrone simulate")

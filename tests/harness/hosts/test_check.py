@@ -129,6 +129,7 @@ mount --bind /run/wrapper /usr/sbin/nft
 """
 
 
+@pytest.mark.needs_plugins
 def test_a_kernel_without_one_feature_of_nftables_loses_only_the_faults_that_need_it() -> None:
     needing = {
         "numgen": {"loss", "duplicate", "lose-replies"},

@@ -57,6 +57,7 @@ def left_on(lab: Lab, host: str) -> dict[str, str]:
     return {check_name: text for check_name, text in outputs.items() if text}
 
 
+@pytest.mark.needs_plugins
 def test_a_user_with_sudo_can_upload_programs_for_an_unprivileged_user(
     lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

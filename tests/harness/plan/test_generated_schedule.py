@@ -26,6 +26,7 @@ def isolates_leader(schedule: Schedule) -> bool:
     return ("partition", "leader", "isolate") in permanent and schedule.until == "converged"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     "plan",
     [

@@ -33,6 +33,7 @@ def test_the_systems_deadlines_grow_by_twenty_trips_and_a_stated_one_stays() -> 
     assert slow["why"]["convergence"].endswith(", plus 1 s for the latency")
 
 
+@pytest.mark.needs_plugins
 def test_the_deadline_of_a_failover_grows_and_no_overlap_is_allowed_for() -> None:
     plan = Plan(system=str(ROOT / "examples/leases/kazoo.toml"), hosts=HostsPlan(make="lab:4"))
     usual, slow = run_op(plan)["lease"], run_op(plan.replace(nemesis=LATENCY))["lease"]

@@ -111,9 +111,10 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
             "[hosts]\nmake = 'lab:3'\n[ensemble]\nbug = 'half-quorums'",
             "unknown bug 'half-quorums' (did you mean half-quorum?)",
         ),
-        (
+        pytest.param(
             "system = 'zookeeper'\n[hosts]\nmake = 'lab:3'\n[ensemble]\nbug = 'half-quorum'",
             "zookeeper does not support planted bugs",
+            marks=pytest.mark.needs_plugins,
         ),
         ("[hosts]\nmake = 'lab:3'\n[ensemble.weights]\nn1 = 2", "only within groups"),
         (

@@ -36,6 +36,7 @@ def thing(folder: Path, timeouts: str) -> str:
     return str(folder / "thing.toml")
 
 
+@pytest.mark.needs_plugins
 def test_the_servers_get_divided_timeouts_and_the_plan_keeps_the_users() -> None:
     plan = planned(settings={"election_ms": 2000}, speedup=10)
     assert {"--election-timeout=200", "--heartbeat-interval=10"} <= {*system_of(plan).server("n1").argv}
@@ -44,6 +45,7 @@ def test_the_servers_get_divided_timeouts_and_the_plan_keeps_the_users() -> None
     assert plan.time.limit_s == 40
 
 
+@pytest.mark.needs_plugins
 def test_a_deadline_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> None:
     plan = planned(speedup=10)
     fast = run_op(plan)
@@ -96,6 +98,7 @@ def test_a_file_names_its_timeouts_and_whole_numbers_stay_whole(tmp_path: Path) 
     assert lease_time_s(system_of(planned(system=str(LEASES / "kubernetes.toml"), speedup=1.5)).profile()) == 3
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("entry", ["mode = 1", "other = 1", "election_ms = 0", "election_ms = 0.5", 'retry_s = "1s"'])
 def test_a_wrong_timeout_in_a_file_is_named(tmp_path: Path, entry: str) -> None:
     with pytest.raises(
@@ -119,6 +122,7 @@ def test_a_lease_is_shortened_only_for_a_candidate_that_reads_it(tmp_path: Path)
         assert (lease_time_s(system_of(plan).profile()), speedup.fastest(plan)) == (2, 5)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("system", "again", "stretch"), [("etcd", {}, 1), ("etcd", {"speedup": 1}, 10), ("nats", {"speedup": 1}, 1)]
 )

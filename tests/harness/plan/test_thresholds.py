@@ -13,6 +13,8 @@ from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import low_thresholds, system_of
 from tests.harness.plan.planning import planned, run_op
 
+pytestmark = pytest.mark.needs_plugins
+
 THING = """
 start = "exec thing --every {every} --batch {batch}"
 snapshot_writes = "{2 * every}"
@@ -53,7 +55,6 @@ def test_what_the_user_chose_stays(settings: dict[str, Any], lowered: str, write
     assert (list(low_thresholds(plan)), system_of(plan).profile().timing.snapshot_writes) == ([lowered], writes)
 
 
-@pytest.mark.needs_plugins
 def test_a_run_that_can_lower_nothing_is_refused(tmp_path: Path) -> None:
     from onethrone.plugins.attach.plan import AttachPlan
 

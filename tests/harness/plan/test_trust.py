@@ -117,6 +117,7 @@ HOSTILE: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("case", HOSTILE)
 def test_what_an_untrusted_run_brings_is_listed_and_never_executed(onethrone: Command, case: str) -> None:
@@ -140,6 +141,7 @@ def test_what_an_untrusted_run_brings_is_listed_and_never_executed(onethrone: Co
     assert not Path("results").exists()
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("store", [{"when": "armed", "then": "./true.toml", "else": "etcd"}, "./{armed}.toml"])
 def test_a_setting_cannot_hide_a_compose_file_from_a_dry_run(
     store: object, onethrone: Command, monkeypatch: pytest.MonkeyPatch
@@ -186,6 +188,7 @@ def test_with_trust_the_plug_in_is_imported_but_consent_stays_behind(onethrone: 
     assert load(folder / "plan.toml", trust.Trust(granted=True)).hosts == HostsPlan(names=NAMES)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     "plan",
     [
@@ -200,6 +203,7 @@ def test_an_untrusted_run_of_an_installed_system_on_throwaway_hosts_needs_no_tru
     assert load(path).hosts.make
 
 
+@pytest.mark.needs_plugins
 def test_what_an_option_replaces_needs_no_trust(onethrone: Command) -> None:
     folder = run_with(system="NAME.extra:X", hosts=THEIR_HOSTS | {"power_command": TOUCH})
     code, output = onethrone("run", "--schedule", folder, "--hosts", "lab:3", "--system", "etcd", "--dry-run", "-v")
@@ -214,6 +218,7 @@ def test_the_simulator_needs_nothing_of_the_senders_hosts(onethrone: Command) ->
     assert not ran()
 
 
+@pytest.mark.needs_plugins
 def test_a_dry_run_of_your_own_plan_shows_its_commands(onethrone: Command) -> None:
     Path("thing.toml").write_text(DESCRIBED)
     Path("plan.toml").write_text(
@@ -243,6 +248,7 @@ def edit(path: Path, old: str, new: str) -> Path:
     return path
 
 
+@pytest.mark.needs_plugins
 def test_your_own_run_keeps_its_commands_and_consent(own: Path) -> None:
     Path("latest").symlink_to(own.parent)
     for path in (own, Path("latest/plan.toml"), edit(own, "seed = 0", "seed = 1")):
@@ -251,6 +257,7 @@ def test_your_own_run_keeps_its_commands_and_consent(own: Path) -> None:
     assert Path("state/onethrone/key").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("change", ["copy", "link", "command", "description", "user"])
 def test_the_seal_cannot_be_carried_over(own: Path, change: str) -> None:
     if change == "copy":
@@ -335,6 +342,7 @@ def test_an_untrusted_campaign_cannot_reach_out_of_its_folder(onethrone: Command
         read_totals(folder)
 
 
+@pytest.mark.needs_plugins
 def test_no_command_resumes_a_folder_with_a_link_out_of_it(onethrone: Command) -> None:
     for name in ("sent", "mine"):
         Path(name).mkdir()
@@ -436,6 +444,7 @@ except ImportError:
 """
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_no_process_of_ours_imports_a_run_from_the_working_directory() -> None:
     for name in ("harness", "pip", "multiprocessing", "mine", "gssapi_of_a_library"):

@@ -72,6 +72,7 @@ def test_a_command_takes_the_file_in_place_of_the_folder(
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.needs_plugins
 def test_pack_names_the_uploads_that_stay_behind(
     run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

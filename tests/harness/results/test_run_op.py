@@ -49,6 +49,7 @@ def test_the_deadlines_that_a_run_states_are_those_of_histories_that_state_none(
         assert stated.stepping_down_ns == silent.stepping_down_ns
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("system", "by_host", "enforced"),
     [
@@ -77,6 +78,7 @@ def test_a_deadline_of_the_plan_takes_the_place_of_the_systems_and_of_its_formul
     assert list(value["why"]) == ["stepping-down"]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("system", "by_host", "boot_s", "complete"),
     [

@@ -29,6 +29,8 @@ from tests.support.campaign_folders import counted_campaign, failing, saved_in
 from tests.support.outputs import command, texts
 from tests.support.paths import HISTORIES
 
+pytestmark = pytest.mark.needs_plugins
+
 TARGETS = tuple(
     Target(name=name, system=system, servers=(3,))
     for name, system in (("etcd", "etcd"), ("old", "pysyncobj"), ("new", "pysyncobj"))

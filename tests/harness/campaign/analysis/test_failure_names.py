@@ -98,6 +98,7 @@ def test_a_simulated_shrink_has_one_case(tmp_path: Path, monkeypatch: pytest.Mon
     assert all([case.impact, case.explanation, (campaign / case.test).is_file()])
 
 
+@pytest.mark.needs_plugins
 def test_a_case_is_packed_with_its_test_which_is_code_for_whoever_unpacks_it(campaign: Path) -> None:
     shutil.rmtree(campaign / SMALL / "test")
     (campaign / SMALL / "test").mkdir()

@@ -21,6 +21,8 @@ from tests.checker.history_builder import HistoryBuilder
 from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target
 from tests.support.paths import RECORDED
 
+pytestmark = pytest.mark.needs_plugins
+
 GONE = "no new failures, 1 gone (no-leader)."
 NOT_SEEN = "no new failures, 1 not seen but not tested enough (no-leader)."
 PAIR = "partition-leader-then-crash-same"

@@ -15,6 +15,8 @@ from onethrone.harness.campaign.journal import CampaignJournal
 from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, run_of_target, saved_in
 from tests.support.paths import RECORDED
 
+pytestmark = pytest.mark.needs_plugins
+
 BOTH = ("epoch-decreased", "stale-read")
 
 

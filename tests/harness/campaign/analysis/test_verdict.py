@@ -246,6 +246,7 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
     return says
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_every_output_of_a_campaign_gives_the_same_verdict(ending: str, every_output_says: Says) -> None:
@@ -253,6 +254,7 @@ def test_every_output_of_a_campaign_gives_the_same_verdict(ending: str, every_ou
     every_output_says(valid, entries, ONE_PLACE)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", OF_PLANS)
 def test_every_output_of_a_campaign_holds_it_to_its_plan(ending: str, every_output_says: Says) -> None:
@@ -260,6 +262,7 @@ def test_every_output_of_a_campaign_holds_it_to_its_plan(ending: str, every_outp
     assert words in every_output_says(valid, [CANARY, PASSED, entries, over()], plan)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("fail", [False, True])
 def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says_so(

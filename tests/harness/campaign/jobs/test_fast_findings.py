@@ -53,6 +53,7 @@ def text(builder: HistoryBuilder) -> str:
     return b"".join(map(encode, builder.ops)).decode()
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("again", "valid", "sentence"),
@@ -84,6 +85,7 @@ def test_an_overlap_counts_only_if_it_comes_back_at_the_users_own_settings(
     assert sentence in (state.folder / "report.html").read_text()
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "cut_short", "word", "valid"),
@@ -107,6 +109,7 @@ def test_a_campaign_does_not_pass_if_its_last_run_was_cut_short_after_an_overlap
     assert (verdict.valid, all(system.word == "passed" for system in verdict.systems)) == (valid, valid is True)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("is_confirmation", [True, False], ids=["in the confirmation", "in another run"])
 def test_every_run_with_a_violation_counts_as_failed_once_it_occurred_with_normal_timeouts(
@@ -131,6 +134,7 @@ def test_every_run_with_a_violation_counts_as_failed_once_it_occurred_with_norma
         assert "in 3 of 4 runs" in output
 
 
+@pytest.mark.needs_plugins
 def test_a_run_counts_only_for_the_violations_that_it_had_and_that_were_reproduced(tmp_path: Path) -> None:
     runs = [("fast", JobOutcome("unconfirmed", suspected=Suspected(1, (code,)))) for code in ("overlap", "custom:x")]
     runs.append(("plain", failing("worked-after-expiry", "overlap")))
@@ -146,6 +150,7 @@ def test_a_run_counts_only_for_the_violations_that_it_had_and_that_were_reproduc
     assert rates == {"overlap": [1, 1], "worked-after-expiry": [1, 0]}
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("how", ["aborted", "failed"])
 def test_a_rerun_that_was_cut_short_after_an_overlap_does_not_replace_the_discarded_run(
     state: CampaignState, how: str
@@ -159,6 +164,7 @@ def test_a_rerun_that_was_cut_short_after_an_overlap_does_not_replace_the_discar
     ]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("again", "word", "is_open"), [(OVERLAP, "failed", False), (CLEAN, "aborted", True)])
 def test_a_shortened_confirmation_can_confirm_an_overlap_but_not_clear_it(
     state: CampaignState, again: HistoryBuilder, word: str, is_open: bool
@@ -230,6 +236,7 @@ def test_a_type_of_violation_is_repeated_although_another_is_being_repeated() ->
     assert list(confirmations.open) == ["h0", "h1"]
 
 
+@pytest.mark.needs_plugins
 def test_a_repeat_that_showed_nothing_does_not_acquit(state: CampaignState) -> None:
     finish_run(state, first_run(state), text(FAST_OVERLAP))
     assert finish_run(state, state.waiting.pop().job, "", "failed", system_failed=True).word == "inconclusive"
@@ -237,6 +244,7 @@ def test_a_repeat_that_showed_nothing_does_not_acquit(state: CampaignState) -> N
     assert "still pending" in state.totals.overall.remarks
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("fast_variant_of", "expect"), [("left-out", "passed"), (None, "passed"), ("left-out", "violation")]
 )

@@ -22,6 +22,8 @@ from tests.support.campaign_folders import (
 )
 from tests.support.outputs import texts
 
+pytestmark = pytest.mark.needs_plugins
+
 
 @pytest.fixture(scope="module")
 def campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:

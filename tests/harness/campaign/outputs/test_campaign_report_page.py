@@ -18,7 +18,7 @@ from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan, Target
 from tests.support.campaign_folders import campaign_with_fast_variants, write_run
 from tests.support.paths import HISTORIES
 
-pytestmark = pytest.mark.browser
+pytestmark = [pytest.mark.browser, pytest.mark.needs_plugins]
 
 HOSTILE = "<script>document.title='owned'</script><img src=x onerror=alert(1)>\u202e"
 REAL = Signature("unique-leader", "two-leaders", "onethrone")

@@ -31,6 +31,8 @@ from tests.support.campaign_folders import (
 from tests.support.outputs import texts
 from tests.support.paths import HISTORIES
 
+pytestmark = pytest.mark.needs_plugins
+
 DURING, AFTER = "partition-leader-with-crash-others", "crash-leader-then-crash-same"
 UNTRIED, NO_EFFECT = "partition-leader-then-crash-others", "crash-leader-with-crash-others"
 POSSIBLE = [DURING, AFTER, UNTRIED, NO_EFFECT]

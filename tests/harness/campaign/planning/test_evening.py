@@ -40,6 +40,7 @@ def dry_run(capsys: Capture, *words: str) -> Any:
     return json.loads(out)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_system_alone_gets_the_whole_campaign_and_a_dry_run_touches_nothing(capsys: Capture) -> None:
     forecast = dry_run(capsys, "--system", "etcd", "--for", "8h", "--speedup", "1", "--jobs", "1")
@@ -57,6 +58,7 @@ def test_a_system_alone_gets_the_whole_campaign_and_a_dry_run_touches_nothing(ca
     assert not list(Path().iterdir())
 
 
+@pytest.mark.needs_plugins
 def test_a_dry_run_names_the_fault_types_that_many_hosts_cannot_do(
     capsys: Capture, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -66,6 +68,7 @@ def test_a_dry_run_names_the_fault_types_that_many_hosts_cannot_do(
     assert "are skipped there: disk-full\n" in out, err
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch
@@ -89,7 +92,7 @@ def test_what_a_campaign_cannot_test_is_in_its_first_lines_and_in_every_output(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("why", ["it is an arm64", ""])
+@pytest.mark.parametrize("why", [pytest.param("it is an arm64", marks=pytest.mark.needs_plugins), ""])
 def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_fault_type(
     capsys: Capture, monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
@@ -101,6 +104,7 @@ def test_hosts_that_cannot_skew_a_clock_cost_a_campaign_only_that_fault_type(
     assert ("n1 does not support clock faults" in err) is bool(why)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("fault_types", "is_named"), [((), True), (("--faults", "kill"), False)])
 def test_a_run_names_the_usual_fault_types_that_it_lacks(
     capsys: Capture, fault_types: tuple[str, ...], is_named: bool
@@ -110,6 +114,7 @@ def test_a_run_names_the_usual_fault_types_that_it_lacks(
     assert "The run cannot test the epochs, votes and stored guarantees" in out
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_dry_run_lists_the_faults_and_the_guarantees_of_a_system_file(capsys: Capture) -> None:
     Path("thing.toml").write_text(THING)
@@ -127,7 +132,11 @@ def test_a_dry_run_lists_the_faults_and_the_guarantees_of_a_system_file(capsys: 
         ("campaign thing.toml", "this is a system file, not a plan"),
         ("run --plan thing.toml", "this is a system file, not a plan"),
         ("campaign --system thing", "did you mean the file thing.toml?"),
-        ("campaign --system thing.toml --set a=1", "unknown key (none are available)"),
+        pytest.param(
+            "campaign --system thing.toml --set a=1",
+            "unknown key (none are available)",
+            marks=pytest.mark.needs_plugins,
+        ),
     ],
 )
 def test_slips_with_a_system_file_get_one_clear_error(words: str, reason: str, capsys: Capture) -> None:
@@ -137,6 +146,7 @@ def test_slips_with_a_system_file_get_one_clear_error(words: str, reason: str, c
     assert reason in err
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_session_in_which_no_run_fits_says_so(tmp_path: Path) -> None:
     plan = from_document({"targets": [{"system": "etcd"}]})
@@ -154,6 +164,7 @@ def test_our_own_server_gets_the_canary_when_it_is_named(capsys: Capture) -> Non
     assert forecast["targets"][0]["runs"] == 4
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
@@ -173,6 +184,7 @@ def test_init_writes_at_most_15_lines_that_do_what_the_options_do(words: str, ca
     assert dry_run(capsys) == dry_run(capsys, *words.split())
 
 
+@pytest.mark.needs_plugins
 def test_options_override_a_plan(capsys: Capture) -> None:
     command(capsys, "campaign", "--init", "--system", "etcd", "--speedup", "1")
     hosts = ("--hosts", "lab:3", "--hosts", "a,b,c", "--jobs", "1")
@@ -180,6 +192,7 @@ def test_options_override_a_plan(capsys: Capture) -> None:
     assert (etcd["hosts"], etcd["servers"], etcd["runs"]) == (["lab:3", "a,b,c"], [3], 120)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(capsys: Capture) -> None:
     systems = ("--system", "onethrone", "--system", "etcd", "--speedup", "1", "--time-limit", "60")
@@ -191,6 +204,7 @@ def test_a_target_without_time_for_a_run_is_refused_with_a_length_that_suffices(
     assert not list(Path().iterdir())
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Path) -> None:
     Path("plan.toml").write_text("targets = [{}, {system = 'zookeeper', fault_sets = ['crashes']}]")
@@ -213,13 +227,19 @@ def test_a_canary_that_is_missed_keeps_no_target_from_its_first_run(tmp_path: Pa
         ("--resume --system etcd", "--resume cannot change"),
         ("--init --dry-run", "cannot be combined"),
         ("--system etc", "unknown system 'etc'"),
-        ("--system etcd --set election=1", "did you mean election_ms?"),
-        ("--system etcd --hosts lab:2", "2"),
+        pytest.param("--system etcd --set election=1", "did you mean election_ms?", marks=pytest.mark.needs_plugins),
+        pytest.param("--system etcd --hosts lab:2", "2", marks=pytest.mark.needs_plugins),
         ("--system etcd --hosts n1", "--hosts n1: an election needs at least 3 hosts, not 1"),
-        ("--system thing.toml", "there is no such system file"),
+        pytest.param("--system thing.toml", "there is no such system file", marks=pytest.mark.needs_plugins),
         ("--system etcd --for 6mins", "onethrone: --for '6mins': expected a duration"),
-        ("--system nats --time-limit 30", "--time-limit, for target nats: 30 s is too short"),
-        ("--init --system nats --for 30s", "would not complete a single run"),
+        pytest.param(
+            "--system nats --time-limit 30",
+            "--time-limit, for target nats: 30 s is too short",
+            marks=pytest.mark.needs_plugins,
+        ),
+        pytest.param(
+            "--init --system nats --for 30s", "would not complete a single run", marks=pytest.mark.needs_plugins
+        ),
     ],
 )
 def test_what_cannot_work_is_refused_and_leaves_nothing(words: str, reason: str, capsys: Capture) -> None:

@@ -33,6 +33,7 @@ def forecast(capsys: Capture, *words: object) -> dict[str, Any]:
     return {target["name"]: target for target in json.loads(out)["targets"]}
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_the_fast_variant_runs_first_and_gets_four_fifths_of_the_time(capsys: Capture) -> None:
     targets = forecast(capsys, "--system", "zookeeper", "--for", "8h")
@@ -41,6 +42,7 @@ def test_the_fast_variant_runs_first_and_gets_four_fifths_of_the_time(capsys: Ca
     assert 0.7 < fast_s / (fast_s + own_s) < 0.85  # without the time for labs, of which short runs need more
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_systems_share_the_cpu_equally_from_the_start_so_one_that_waits_gets_more_labs() -> None:
     plan = with_variants("8h", "etcd", "patroni")
@@ -56,6 +58,7 @@ def test_systems_share_the_cpu_equally_from_the_start_so_one_that_waits_gets_mor
     assert 0.5 < fast_s / patroni_s < 1
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("jobs", "names"), [(1, ["etcd-fast"]), (2, ["etcd-fast", "etcd"])])
 def test_parallel_labs_make_room_for_a_run_with_normal_timeouts(jobs: int, names: list[str]) -> None:
     assert [target.name for target in with_variants("6m", "etcd", jobs=jobs).targets] == names
@@ -68,11 +71,13 @@ def test_a_speedup_is_a_plain_number(capsys: Capture, name: str) -> None:
     assert (code, "10x is not a number" in err) == (254, True)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_the_kazoo_example_gets_no_fast_variant_since_a_short_session_hides_its_bug(capsys: Capture) -> None:
     assert list(forecast(capsys, "--system", ROOT / "examples/leases/kazoo.toml")) == ["kazoo"]
 
 
+@pytest.mark.needs_plugins
 def test_a_short_campaign_runs_only_the_fast_variant_and_says_so(capsys: Capture) -> None:
     code, out, _ = command(capsys, "campaign", "--system", "zookeeper", "--for", "5m", "--dry-run")
     assert code == 0
@@ -81,6 +86,7 @@ def test_a_short_campaign_runs_only_the_fast_variant_and_says_so(capsys: Capture
     assert "zookeeper: about" not in out
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_system_that_cannot_be_faster_runs_at_its_own_settings_and_says_so(capsys: Capture) -> None:
     assert (
@@ -90,6 +96,7 @@ def test_a_system_that_cannot_be_faster_runs_at_its_own_settings_and_says_so(cap
     assert (code, "raft_multiplier is 1, and cannot be less than 1" in err) == (254, True)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "names"),
@@ -105,6 +112,7 @@ def test_a_plan_can_do_without_fast_variants(capsys: Capture, tmp_path: Path, ke
     assert list(forecast(capsys, tmp_path / "plan.toml")) == names
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_saved_plan_is_never_expanded_again(capsys: Capture, tmp_path: Path) -> None:
     plan, _ = fast_targets.with_fast_variants(plans.from_document({"targets": [{"system": "etcd"}]}), 5)
@@ -118,6 +126,7 @@ def test_a_saved_plan_is_never_expanded_again(capsys: Capture, tmp_path: Path) -
     assert list(forecast(capsys, path)) == list(forecast(capsys, "--resume", tmp_path)) == ["etcd"]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_lock_test_gets_half_of_its_time_with_the_real_lease(capsys: Capture) -> None:
     targets = forecast(capsys, "--system", ROOT / "tests/recall/lease-holder/lease-holder.toml", "--for", "8h")

@@ -8,6 +8,8 @@ import pytest
 
 from tests.support.outputs import command
 
+pytestmark = pytest.mark.needs_plugins
+
 BARE = """
 start = "thingd"
 patterns.leads = "I lead"

@@ -40,6 +40,7 @@ def test_the_plan_with_comments_says_what_the_defaults_are(tmp_path: Path) -> No
     assert load(write(tmp_path, "")) == CampaignPlan()
 
 
+@pytest.mark.needs_plugins
 def test_what_the_plan_with_comments_leaves_out_may_be_put_in(tmp_path: Path) -> None:
     before, targets, after = re.split(r"(?m)(^# \[\[targets\]\](?:.*\n#)*.*\n)", TEMPLATE.format(path="nightly.toml"))
     (tmp_path / "shop.toml").write_text('command = "cat"\n')
@@ -50,6 +51,7 @@ def test_what_the_plan_with_comments_leaves_out_may_be_put_in(tmp_path: Path) ->
         assert f"\n{key} = {{ " in re.sub(r"(?m)^# ?", "", targets)
 
 
+@pytest.mark.needs_plugins
 def test_the_plan_in_the_documentation_is_a_plan(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "campaigns.md").read_text(encoding="utf-8")
     plan = load(write(tmp_path, re.findall(r"```toml\n(.*?)```", text, re.DOTALL)[0]))
@@ -120,12 +122,20 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[targets]]\nensemble = {bug = 'half-quorums'}", "(did you mean half-quorum?)"),
         ("[[targets]]\nsystem.onethrone = {tick_ms = 0}", "tick_ms: must be greater than 0"),
         ("[[targets]]\nsystem = 'zookeeper'\non = ['simulator']", "[targets 1] on: "),
-        ("fault_sets.x = ['clock']\n[[targets]]\nsystem = 'unskewed.toml'\nfault_sets = ['x']", "skew_clock"),
+        pytest.param(
+            "fault_sets.x = ['clock']\n[[targets]]\nsystem = 'unskewed.toml'\nfault_sets = ['x']",
+            "skew_clock",
+            marks=pytest.mark.needs_plugins,
+        ),
         (
             "hosts.ensembles = ['lab:3']\ntargets = [{}, {name = 'b', servers = [5]}]",
             "b would never run",
         ),
-        ("hosts.ensembles = []\ntargets = [{}, {system = 'etcd'}]", "etcd would never run: it needs 3 hosts"),
+        pytest.param(
+            "hosts.ensembles = []\ntargets = [{}, {system = 'etcd'}]",
+            "etcd would never run: it needs 3 hosts",
+            marks=pytest.mark.needs_plugins,
+        ),
         ("[[targets]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "enough hosts for any target"),
         ("[[targets]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
         ("[hosts]\nensembles = ['lab:x']", "the number of hosts must be"),
@@ -219,6 +229,7 @@ def test_turns_are_spread_evenly_over_a_round(tmp_path: Path) -> None:
     assert "".join(nth_combination(plan, "lab:5", number).target for number in range(8)) == "abaaabaa"
 
 
+@pytest.mark.needs_plugins
 def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
     systems = ("etcd", "etcd/election_ms=5000", "pysyncobj@0.3.14")
     plan = load(write(tmp_path, "".join(f"[[targets]]\nsystem = '{system}'\n" for system in systems)))
@@ -228,12 +239,14 @@ def test_a_target_needs_nothing_but_its_system(tmp_path: Path) -> None:
     assert load(write(tmp_path, plan.to_toml())) == plan
 
 
+@pytest.mark.needs_plugins
 def test_a_target_does_not_get_a_fault_set_that_adds_nothing_without_its_clock(tmp_path: Path) -> None:
     sets = "fault_sets = { crashes = ['kill', 'pause'], time = ['clock', 'kill'] }"
     plan = load(write(tmp_path, f"{sets}\ntargets = [{{system = 'unskewed.toml'}}]"))
     assert plan.targets[0].fault_sets == ("crashes",)
 
 
+@pytest.mark.needs_plugins
 def test_a_fault_set_loses_the_fault_types_that_the_system_or_the_hosts_cannot_have(tmp_path: Path) -> None:
     text = "hosts.unsupported_faults = ['rate']\nfault_sets.mine = ['clock', 'rate', 'kill']\n"
     plan = load(write(tmp_path, text + "targets = [{system = 'unskewed.toml'}, {system = 'zookeeper'}]"))
@@ -257,6 +270,7 @@ def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:
     assert run.seed == 41
 
 
+@pytest.mark.needs_plugins
 def test_a_target_may_fault_set_systems(tmp_path: Path) -> None:
     text = "[hosts]\nensembles = ['lab:3']\n[[targets]]\nservers = [3]\nfault_sets = ['crashes']\n"
     text += "systems = { n1 = 'zookeeper' }\n"
@@ -272,6 +286,7 @@ def test_a_target_may_fault_set_systems(tmp_path: Path) -> None:
 NATS = "[[targets]]\nsystem = 'nats'\non = ['hosts']\nfault_sets = ['crashes']\n"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("text", "length_s"), [("", 120), (NATS, 390), (f"time.limit_s = 400\n{NATS}", 400)])
 def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: Path, text: str, length_s: int) -> None:
     plan = load(write(tmp_path, text))
@@ -280,11 +295,13 @@ def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: 
     assert list(run_lengths_s(plan).values()) == [length_s]
 
 
+@pytest.mark.needs_plugins
 def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_campaign(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="30 s is too short"):
         load(write(tmp_path, f"time.limit_s = 30\n{NATS}"))
 
 
+@pytest.mark.needs_plugins
 def test_a_target_is_named_after_its_file_and_release_without_the_suffix(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text('start = "true"\nsettings.version = "1"\npatterns.leads = "won"\n')
     plan = load(write(tmp_path, '[[targets]]\nsystem."thing.toml".version = "2.1"\n'))

@@ -37,6 +37,7 @@ def next_jobs(state: CampaignState, count: int) -> list[Job]:
     return [state.next_run("lab:5").job for _ in range(count)]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_short_campaign_tries_each_scenario_at_both_sizes_even_if_it_is_resumed(tmp_path: Path) -> None:
     jobs = []
@@ -50,6 +51,7 @@ def test_a_short_campaign_tries_each_scenario_at_both_sizes_even_if_it_is_resume
     assert max(sum(SCENARIOS[name].lasts_long for name in job.scenarios) for job in jobs) == 1
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("stated", [None, True, False])
 def test_each_size_gets_low_thresholds_in_half_of_its_runs_unless_the_plan_says(
@@ -60,6 +62,7 @@ def test_each_size_gets_low_thresholds_in_half_of_its_runs_unless_the_plan_says(
     assert setups == {(size, low) for size in (3, 5) for low in (True, False) if stated in (None, low)}
 
 
+@pytest.mark.needs_plugins
 def test_a_repeat_has_the_same_plan(tmp_path: Path) -> None:
     with session(tmp_path) as state:
         _, job = next_jobs(state, 2)
@@ -69,6 +72,7 @@ def test_a_repeat_has_the_same_plan(tmp_path: Path) -> None:
     assert set(run.nemesis.scenarios or ()) > set(job.scenarios)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_run_gets_spares_or_more_time_only_for_a_scenario_that_needs_them(tmp_path: Path) -> None:
     with session(tmp_path) as state:
@@ -81,6 +85,7 @@ def test_a_run_gets_spares_or_more_time_only_for_a_scenario_that_needs_them(tmp_
         assert is_longer == (changes or any(each.lasts_long for each in scenarios))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "lacking"),
@@ -107,6 +112,7 @@ def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_campaign_and_c
     assert len({frozenset(job.scenarios) for job in jobs}) > 200
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("tried", [0, 1])
 def test_a_scenario_for_which_a_run_had_no_time_keeps_its_turn(tried: int, tmp_path: Path) -> None:
@@ -123,6 +129,7 @@ def test_the_target_with_normal_timeouts_begins_with_the_scenarios_that_race_wit
     assert [SCENARIOS[name].is_race for name in chosen[:3]] == [True] * 3
 
 
+@pytest.mark.needs_plugins
 def test_a_campaign_with_an_application_begins_with_the_scenarios_for_clients(tmp_path: Path) -> None:
     with session(tmp_path, targets=[{"system": "etcd", "applications": [{"read": "http://n1:2379/health"}]}]) as state:
         _, job = next_jobs(state, 2)
@@ -130,6 +137,7 @@ def test_a_campaign_with_an_application_begins_with_the_scenarios_for_clients(tm
     assert len(job.scenarios) == SCENARIOS_PER_RUN
 
 
+@pytest.mark.needs_plugins
 def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_not_reached(tmp_path: Path) -> None:
     fast = {"stale-voter": Reach(3, 2), "failover": Reach(1, 0, "failover"), "snapshot": Reach(impossible="Load")}
     runs = {"etcd-fast": fast, "etcd": fast | {"failover": Reach(1, 1)}}
@@ -152,6 +160,7 @@ def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_n
         assert all(part in text for part in ("stale-voter", "8 snapshots", "Load"))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_parallel_runs_get_different_pairs_and_a_pair_without_time_keeps_its_turn(tmp_path: Path) -> None:
     with session(tmp_path) as state:

@@ -10,6 +10,8 @@ from onethrone.harness.campaign.planning import first_runs
 from onethrone.harness.campaign.planning.plan import from_document
 from onethrone.harness.campaign.planning.time_limits import SLOW_BOOT_S, RunLength
 
+pytestmark = pytest.mark.needs_plugins
+
 
 def etcd(**keys: Any) -> RunLength:
     plan = from_document({"targets": [{"system": "etcd"}], **keys})

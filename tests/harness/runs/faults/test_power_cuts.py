@@ -34,6 +34,7 @@ def generated_targets(system: str, settings: dict[str, Any], capabilities: set[s
     }
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "settings", "survives"),
@@ -57,12 +58,14 @@ def test_seeds_cut_the_power_of_a_system_that_guarantees_to_survive_it(
     assert targets >= {"all", "leader", "follower"} if survives else not targets
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("capabilities", [{"nft"}, LAB | {"power"}])
 def test_no_seed_cuts_the_power_of_hosts_that_cannot_do_it_or_would_have_to_boot(capabilities: set[str]) -> None:
     assert not generated_targets("etcd", {}, capabilities)
 
 
+@pytest.mark.needs_plugins
 def test_a_system_file_can_declare_the_guarantee_and_its_log_files_are_spared(tmp_path: Path) -> None:
     assert "power-cut" not in run_schedule.usual_fault_types(load_system(tmp_path, THING.format("")))
     system = load_system(tmp_path, THING.format('survives_power_cut = true\nlog_files = ["./logs/{host}.log"]'))
@@ -122,6 +125,7 @@ def test_a_server_that_does_not_sync_its_log_is_caught_and_the_run_replays(tmp_p
     assert json.loads(onethrone("replay", run, "--json").stdout)["verdict_same"] is True
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(("store", "refusal"), [("etcd", ""), ("redis", ""), ("kubernetes", "would then overlap")])
 def test_only_a_store_that_syncs_its_leases_may_lose_its_power(store: str, refusal: str) -> None:

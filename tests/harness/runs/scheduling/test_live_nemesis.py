@@ -145,7 +145,7 @@ def test_a_wait_becomes_the_condition_of_the_next_step_only(bench: Bench) -> Non
         (("murder", ["n1"]), "unknown fault type 'murder'"),
         (("kill", ["n9"]), "unknown host or target 'n9'"),
         (("kill", []), "kill needs a target"),
-        (("kill", ["working"]), "working only applies to candidates"),
+        pytest.param(("kill", ["working"]), "working only applies to candidates", marks=pytest.mark.needs_plugins),
         (("loss", ["n1"]), "needs the parameter percent"),
         (("delay", ["n1"], "", {"delay_ms": 5}), "cannot inject delay on .*: no netem here"),
         (("clock", ["n1"], "", {"change": "freeze"}), r"(?s)before the servers start.*faults=\['clock'\]"),

@@ -35,6 +35,7 @@ def system_on(name: str, cluster: ConnectedHosts) -> System:
     return registry.create(name, None, Ensemble(dns_names.nodes_of(cluster, "/run")))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("name", ["onethrone", "zookeeper", "etcd", "nats", "mongodb"])
 def test_systems_use_names_only_if_every_host_has_a_resolver(name: str) -> None:
     for cluster, peer in ((cluster_of(), "n2.lab.internal"), (cluster_of(resolves=False), "10.42.0.2")):
@@ -44,6 +45,7 @@ def test_systems_use_names_only_if_every_host_has_a_resolver(name: str) -> None:
         assert bool(server.hostname) is peer.endswith("internal")
 
 
+@pytest.mark.needs_plugins
 def test_a_system_that_uses_addresses_cannot_have_the_fault() -> None:
     for name, reason in (("consul", "consul identifies its servers by address, not by DNS name"), ("etcd", None)):
         system = system_on(name, cluster_of())
@@ -62,6 +64,7 @@ def test_a_name_leads_to_the_static_address_on_a_network_that_the_asker_is_on() 
     assert answers == ["10.1.0.5", "10.2.0.5", "10.42.0.1"]
 
 
+@pytest.mark.needs_plugins
 def test_aliases_may_be_shared_but_must_be_dns_names() -> None:
     server = replace(system_on("etcd", cluster_of()).server("n1"), hostname="")
     servers = {"n1": replace(server, aliases=["DB", "db.", "one"]), "n2": replace(server, aliases=["db"])}

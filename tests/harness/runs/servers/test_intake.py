@@ -300,6 +300,7 @@ def test_a_reader_that_fails_leaves_a_line_that_could_not_be_used(hosts: LocalHo
     assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 3, "received": 2}
 
 
+@pytest.mark.needs_plugins
 def test_a_log_line_is_dated_by_the_wall_clock_of_its_time(tmp_path: Path) -> None:
     """ZooKeeper's lines carry the wall clock.  It is set back by an hour, by two stamps, between two of them."""
     hosts = LocalHosts(tmp_path, "zookeeper")
@@ -429,6 +430,7 @@ def test_what_makes_a_run_incomplete_is_said_at_once(
     assert bool(hosts.intake.errors) == bool(expected)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("whose", ["clock", "host-clock"])
 def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, whose: str
@@ -459,6 +461,7 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
         assert op.latest - op.earliest < width_max, "between two looks at the file, and not any time"
 
 
+@pytest.mark.needs_plugins
 def test_groups_are_written_down_once_and_checked_each_by_itself(tmp_path: Path) -> None:
     """Two servers lead term 1, each of another group; then n2 leads it in the group of n1, too."""
     hosts = LocalHosts(tmp_path, "nats")
@@ -501,6 +504,7 @@ def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_tim
     assert any("n1" in note and "CPU" in note for note in verdict.notes)
 
 
+@pytest.mark.needs_plugins
 def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = LocalHosts(tmp_path, n1="zookeeper")
     sent: dict[str, Any] = {}
@@ -532,6 +536,7 @@ def test_the_index_says_when_lines_appeared_and_which_ops_came_from_them(hosts: 
     assert before - 10**7 < two.until < hosts.record.now() + 10**7
 
 
+@pytest.mark.needs_plugins
 def test_a_snapshot_counts_once_the_cluster_has_formed(tmp_path: Path) -> None:
     hosts = LocalHosts(tmp_path, "pysyncobj")
     for host in ("n1", "n2"):
@@ -541,6 +546,7 @@ def test_a_snapshot_counts_once_the_cluster_has_formed(tmp_path: Path) -> None:
     assert (hosts.end().snapshots, [op.process for op in hosts.ops("snapshot")]) == (1, ["n2"])
 
 
+@pytest.mark.needs_plugins
 def test_the_verdict_says_that_our_limit_on_a_log_killed_the_server(tmp_path: Path) -> None:
     hosts = LocalHosts(tmp_path, str(ROOT / "tests/journeys/usurper.toml"))
     hosts.write("n1", b'onethrone> {"started": 1, "held": false}\n', b'onethrone> {"ended": "its log is too long"}\n')

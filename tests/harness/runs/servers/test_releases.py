@@ -114,18 +114,24 @@ def generated(system: str, fault_type: str) -> list[FaultSpec]:
     return list(run_schedule.generate(plan, system_of(plan), set(backends_of(plugins_of(plan)))).schedule.faults)
 
 
+@pytest.mark.needs_plugins
 def test_a_generated_schedule_partitions_the_ports_of_its_own_system() -> None:
     assert {fault.params["port"] for fault in generated("etcd", "partition-port")} == {2380}
 
 
 @pytest.mark.parametrize(
-    ("system", "why"), [("onethrone", "no `version` setting"), ("etcd", "no release newer than etcd")]
+    ("system", "why"),
+    [
+        ("onethrone", "no `version` setting"),
+        pytest.param("etcd", "no release newer than etcd", marks=pytest.mark.needs_plugins),
+    ],
 )
 def test_the_generator_refuses_upgrades_without_a_next_release(system: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         generated(system, "upgrade")
 
 
+@pytest.mark.needs_plugins
 def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> None:
     plan, upgrade = (
         Plan(system="zookeeper", hosts=LAB),
@@ -139,6 +145,7 @@ def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> Non
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
 
 
+@pytest.mark.needs_plugins
 def test_the_weakest_guarantee_of_all_releases_holds(tmp_path: Path) -> None:
     path = system_file(tmp_path)
     path.write_text(SYSTEM + '[guarantees]\nconvergence = "{version}0s"\n')
@@ -155,6 +162,7 @@ def test_the_weakest_guarantee_of_all_releases_holds(tmp_path: Path) -> None:
         releases.check_same_guarantees(old, releases.InstalledRelease(new, {}, "2"))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("port", "advice"), [(2380, ""), (2379, "isolate-clients"), (2888, "they use 2380")])
 def test_a_port_that_no_peer_uses_gets_a_warning(tmp_path: Path, port: int, advice: str) -> None:
     path = tmp_path / "port.toml"
