@@ -86,7 +86,7 @@ def _campaign_planning() -> CampaignPlanning:
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
-    needs=("attach", "images", "system_files"),
+    needs=("attach", "conda", "images", "system_files"),  # docker-compose comes from conda-forge
     extends=("applications", "dask"),
     campaigns=(Campaigning(planning=_campaign_planning),),
     offers=(

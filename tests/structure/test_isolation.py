@@ -14,6 +14,7 @@ from onethrone.checker import catalog
 from onethrone.checker.checks import Checks
 from onethrone.extension import Named
 from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.nemesis.fault_types.interface import FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.plugin import Campaigning, Plugin
 from onethrone.plugins.applications.nemesis.lose_replies import LoseReplies
@@ -26,13 +27,17 @@ def fail() -> NoReturn:
     raise RuntimeError("this plug-in is broken")
 
 
+EPOCHS = catalog.guarantees(plugins=())["epochs"]
+MESS = replace(EPOCHS.violation_types[0], code="mess")
+
+
 class TidyChecks(Checks):
-    guarantees = (replace(catalog.guarantees(plugins=())["epochs"], name="tidy", violation_types=()),)
+    guarantees = (replace(EPOCHS, name="tidy", violation_types=(MESS,)),)
 
 
 class Hiccup(LoseReplies):
     name = "hiccup"
-    others = ()
+    others = (FaultTemplate(name, "leader"),)
 
 
 # Their names sort before those of the built-in plug-ins, so every search comes across them.
