@@ -42,7 +42,7 @@ from onethrone.harness.plan.generated_schedule import primary_of
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of, spares_of
 from onethrone.harness.plan.model import Plan as Plan  # noqa: PLC0414 - part of this module's interface
-from onethrone.harness.plan.model import named_plugins
+from onethrone.harness.plan.model import named_plugins as named_plugins  # noqa: PLC0414 - likewise
 from onethrone.harness.plan.options import (
     NemesisPlan,
 )

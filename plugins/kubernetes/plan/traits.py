@@ -6,9 +6,8 @@ from pathlib import Path
 
 from onethrone.harness import Message, Option
 from onethrone.harness.plan import written_schedule
-from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.platform import PlatformTraits
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, named_plugins
 from onethrone.nemesis.extensions import plugins_naming
 from onethrone.plugins.attach.reviewed_faults import unreviewed_faults
 from onethrone.plugins.kubernetes.nemesis.pod_faults import SERVERS_IN_PODS
