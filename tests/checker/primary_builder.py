@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone._old_files import plugins_of_run
-from onethrone.extension import installed
 from tests.checker.history_builder import HistoryBuilder
 
 DEADLINES = {"convergence_s": 10, "stepping_down_s": 5, "detection_s": 1}
@@ -24,9 +22,6 @@ class PrimaryHistoryBuilder(HistoryBuilder):
             "bounds": DEADLINES,
         }
         fields = usual | (run or {}) | {"ensemble": ensemble}
-        implied = plugins_of_run({"replication": {}})
-        if not implied <= installed().keys():  # the core's tests also run without the plug-ins
-            fields.setdefault("plugins", sorted(implied & installed().keys()))
         super().__init__(n, replication={"deciders": COORDINATORS} | replication, **fields)
         self.promote("n1", 0.5, *self.hosts[1:])
 

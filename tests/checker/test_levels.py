@@ -113,7 +113,6 @@ def test_a_long_list_of_findings_keeps_the_worst_of_each_code() -> None:
     assert to_list([*late, *early]) == [*early[:-2], *late]
 
 
-@pytest.mark.needs_plugins
 def test_the_headline_names_the_old_primary_that_did_not_step_down() -> None:
     path = Path(__file__).parents[1] / "snapshots/inputs/histories/old-primary-never-demotes-without-rewind.jsonl.gz"
     assert "two leaders for 3 min 8 s, because the old leader, n1, did not step down" in conclusion(path, check(path))

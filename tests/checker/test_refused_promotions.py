@@ -33,6 +33,7 @@ def refuse(builder: PrimaryHistoryBuilder, host: str, times: Iterable[float], **
         builder.add(host, "info", "promotion-refused", {"setting": "max_lag", "line": "too far behind"} | fields, at=at)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("times", "options", "outcome"),
     [

@@ -49,7 +49,7 @@ def test_two_servers_are_enough(replication: dict[str, Any], tmp_path: Path) -> 
         ({}, [{"disk": ["d1"]}], ["gray-failures"]),
         ({}, partition("n1", "n2"), DUE),
         ({}, partition("n1", "n2 n3"), NOT_DUE),
-        ({"ineligible": ["n3"]}, partition("n1", "n2"), NOT_DUE),
+        pytest.param({"ineligible": ["n3"]}, partition("n1", "n2"), NOT_DUE, marks=pytest.mark.needs_plugins),
         ({"synchronous": True}, None, DUE),
         ({"synchronous": True}, partition("n1", "n2"), NOT_DUE),
         ({"settle_s": 5}, None, DUE),
@@ -72,6 +72,7 @@ def test_a_dead_primary_must_be_replaced_if_coordinators_reach_a_fit_replica(
     assert not any("rule out" in violation.message for violation in verdict.violations)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("replication", "cause"),
     [
@@ -97,8 +98,13 @@ def test_settings_that_rule_out_every_failover_are_a_violation(
         ({}, FROM_COORDINATORS, ["convergence"]),
         (LOCK, FROM_COORDINATORS, ["convergence", "stepping-down"]),
         (LOCK, partition("n1", "d1 d2"), []),
-        (LOCK | {"failsafe": True}, FROM_COORDINATORS, []),
-        (LOCK | {"failsafe": True}, partition("n1", "n2 d1 d2 d3"), ["convergence", "stepping-down"]),
+        pytest.param(LOCK | {"failsafe": True}, FROM_COORDINATORS, [], marks=pytest.mark.needs_plugins),
+        pytest.param(
+            LOCK | {"failsafe": True},
+            partition("n1", "n2 d1 d2 d3"),
+            ["convergence", "stepping-down"],
+            marks=pytest.mark.needs_plugins,
+        ),
         ({}, [{"down": ["d1", "d2", "d3"]}], []),
         (LOCK, [{"down": ["d1", "d2"]}], ["stepping-down"]),
         (LOCK, [{"paused": ["n1"]}], ["convergence"]),
@@ -154,6 +160,7 @@ def test_only_a_member_that_may_have_diverged_need_not_follow(
     assert (verdict.valid, any(one.code == "not-following" for one in verdict.violations)) == (valid, not valid)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("required", "violated"), [(0, ["availability"]), (1, [])])
 def test_writes_are_due_only_with_the_required_replicas(required: int, violated: list[str], tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder(run={"client_timeout_s": 2}, replicas_required=required)
@@ -165,6 +172,7 @@ def test_writes_are_due_only_with_the_required_replicas(required: int, violated:
     assert (verdict.violated, verdict.valid) == (violated, not violated)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("synchronous", "ineligible", "violated"),
     [(True, "n3", []), (True, "n1", ["availability"]), (False, "n3", ["availability"])],
@@ -206,6 +214,7 @@ def test_a_replica_may_stream_from_another(source: str, violated: list[str], tmp
     assert builder.finish().check(tmp_path).violated == violated
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("isolated", "valid"), [("n1", True), ("n2", "unknown")])
 def test_majority_recovery_asks_only_for_what_is_due(isolated: str, valid: Any, tmp_path: Path) -> None:
     """No replica follows.  That is no matter while n1 is isolated, since both are stale."""
@@ -292,6 +301,7 @@ def converges_at(
     raise AssertionError("the wait never ended")
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("replication", "violated"), [({"quorum": 4}, DUE), ({"ineligible": ["n2"]}, DUE), ({"quorum": 3}, NOT_DUE)]
 )
@@ -322,6 +332,7 @@ def test_replicas_need_only_follow_for_a_moment_if_no_fault_can_come_next() -> N
     assert (converges_at(builder, 11), converges_at(builder, 11, needs_replicas=False)) == (24, 20)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("streams_at", "violated"), [(3, DUE), (12, NOT_DUE)])
 @pytest.mark.parametrize("obstacle", [{"paused": ["n1"]}, {"down": ["d1", "d2"]}])
 def test_a_replica_is_no_standby_until_the_primary_could_register_it(

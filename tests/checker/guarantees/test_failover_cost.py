@@ -66,6 +66,7 @@ def test_a_guarantee_fails_the_run_beyond_its_limit(run: dict[str, Any], codes: 
         assert "No fault was" not in told
 
 
+@pytest.mark.needs_plugins
 def test_a_diverged_member_is_named_and_the_loss_is_that_of_the_primary(tmp_path: Path) -> None:
     builder = split_brain(rewinds=False, rewind_setting="use_pg_rewind").finish(n1=[[1, 29]], n2=KEPT)
     verdict = builder.check(tmp_path)
@@ -177,6 +178,7 @@ def test_a_primary_that_restarts_empty_is_blamed_itself(tmp_path: Path) -> None:
     assert "Check its persistence" in verdict.violations[0].advice
 
 
+@pytest.mark.needs_plugins
 def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) -> None:
     builder = PrimaryHistoryBuilder()
     builder.writes("n1", 1, 1, 20)
@@ -190,6 +192,7 @@ def test_an_application_may_wait_for_longer_than_the_servers_do(tmp_path: Path) 
     assert "2.5 s without a write through the proxy or Sentinels" in conclusion(tmp_path, passed)
 
 
+@pytest.mark.needs_plugins
 def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path: Path) -> None:
     builder = split_brain(enforcing("durability"))
     builder.add(9, "invoke", "create", 50, at=29.5, via="proxy")
@@ -198,6 +201,7 @@ def test_a_lost_write_through_a_proxy_does_not_hide_who_lost_the_others(tmp_path
     assert (violation.numbers["lost"], violation.numbers["last"]) == (21, 29)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("required", "is_named"), [(1, True), (0, False)])
 def test_a_primary_that_is_left_without_its_replicas_is_named(required: int, is_named: bool, tmp_path: Path) -> None:
     builder = split_brain(rewinds=False, replicas_required=required)
