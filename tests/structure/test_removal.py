@@ -113,7 +113,7 @@ def test_the_core_alone_finds_a_bug_and_hands_it_over(tmp_path: Path) -> None:
         "report results/latest",
         "pack results/latest",
         "shrink results/latest --runs 8 --jobs 1 --out small",
-        "list",
+        "list systems",
     )
     failed.expect(1)
     for result in others:
