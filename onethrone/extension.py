@@ -271,6 +271,12 @@ def require(names: Iterable[str]) -> list[Declaration]:
     return [plugin for name, plugin in installed().items() if name in wanted]
 
 
+def from_other_packages(names: Iterable[str]) -> list[str]:
+    """Returns those of these plug-ins that do not come with Onethrone."""
+    bundled = {entry.name for entry in _entry_points() if entry.value.startswith("onethrone.")}
+    return [name for name in names if name not in bundled]
+
+
 def with_needs(names: Iterable[str]) -> set[str]:
     """Returns these plug-ins and all that they need, directly or not. Raises PluginError if one is missing."""
     return {name for plugin in require(names) for name in (plugin.name, *with_needs(plugin.needs))}

@@ -100,6 +100,8 @@ def test_every_protocol_of_the_interfaces_is_public() -> None:
 def test_examples_toys_and_docs_import_only_public_modules() -> None:
     files = [*ROOT.glob("examples/**/*.py"), *ROOT.glob("tests/toys/*.py"), ROOT / "README.md"]
     files += [ROOT / "docs/system-plug-ins.md"]
+    # This example may use all of docs/public-modules.md, which tests/structure/test_imports.py enforces.
+    files = [file for file in files if not file.is_relative_to(ROOT / "examples/plugin")]
     imports = {str(file): INTERNAL_IMPORT.findall(file.read_text(encoding="utf-8")) for file in files}
     assert {file: lines for file, lines in imports.items() if lines} == {}
 

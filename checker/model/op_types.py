@@ -96,12 +96,14 @@ class OpType(HistoryExtension, Generic[V]):
         value_type: The type of its value.
         sender: "controller" if Onethrone itself records it, or "host" if a host in the run's ensemble reports it.
         check: Gets the op, its typed value and the run, and raises InvalidValue if they contradict each other.
+        describe: Turns a value into a clause for "What happened", such as "n1 has 9 sockets". By default, it is JSON.
     """
 
     f: str
     value_type: type[V]
     sender: Literal["controller", "host"] = "controller"
     check: Callable[[Op, V, RunOp], None] | None = None
+    describe: Callable[[V], str] | None = None
 
 
 @dataclass(frozen=True)

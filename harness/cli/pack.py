@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from onethrone.checker.text.plural import join_with_and
+from onethrone.extension import from_other_packages
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath, flag
 from onethrone.harness.plan import file as plan_file
@@ -20,6 +21,7 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.reproduce.pack import packing
 from onethrone.harness.reproduce.pack.inputs import PackAdvice, packers
 from onethrone.harness.reproduce.pack.packing import Pack
+from onethrone.harness.results.run_op import run_of
 from onethrone.harness.runs import programs
 from onethrone.harness.systems import notation
 from onethrone.harness.util.filesystem import private_files
@@ -57,7 +59,7 @@ def pack(run: Path, out: Path | None, results: Path) -> None:
     packed = packing.pack(run, out)
     click.echo(packed.path)
     advice = [packer.advice(run) for packer in packers()]
-    notices = [*_supply_notices(packed, run, advice), *_masking_notices(packed, advice)]
+    notices = [*_supply_notices(packed, run, advice), *_plugin_notices(run), *_masking_notices(packed, advice)]
     for line in (*notices, *_run_instructions(packed, run, advice)):
         click.echo(f"onethrone: {printable(line)}", err=True)
 
@@ -109,6 +111,12 @@ def _supply_notices(packed: Pack, run: Path, advice: list[PackAdvice]) -> Iterat
                 yield f"the pack does not include the module {module}; the recipient needs it in the working directory"
     if variables := list(dict.fromkeys(name for one in advice for name in one.variables)):
         yield f"the recipient must set {join_with_and(variables)}"
+
+
+def _plugin_notices(run: Path) -> Iterator[str]:
+    if run_op := run_of(run):
+        for plugin in from_other_packages(run_op.plugins):
+            yield f"the pack does not include the plug-in {plugin}; the recipient must install its package"
 
 
 def _local_programs(run: Path, advice: list[PackAdvice]) -> dict[str, str]:

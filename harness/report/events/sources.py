@@ -5,8 +5,11 @@ from __future__ import annotations
 from typing import Protocol
 from weakref import WeakKeyDictionary
 
+import msgspec
+
 from onethrone.checker.history import Op
 from onethrone.checker.history.custom import note_text
+from onethrone.checker.model.op_types import op_types_of
 from onethrone.extension import ExtensionPoint, Loader
 from onethrone.harness.report.events import clients, faults, members, primaries, roles, services
 from onethrone.harness.report.events.evidence import RunEvidence
@@ -57,4 +60,7 @@ def describe_op(op: Op, timeline: Timeline) -> str:
         return f"note from the test: {in_quotes(text)}"
     if op.f == "end":
         return "the run ends"
+    declared = op_types_of(timeline.run.plugins).get(op.f) if timeline.run else None
+    if declared and declared.describe:
+        return declared.describe(msgspec.convert(op.value, declared.value_type))
     return f"{op.process} reports {op.f} {truncate(compact(op.value), clients.VALUE_MAX)}"

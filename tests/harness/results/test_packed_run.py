@@ -12,9 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.extension import installed
 from onethrone.harness.cli.commands import main
 from onethrone.harness.results import packed_run as packed
+from onethrone.plugin import Plugin
 from tests.support.paths import HISTORIES
+from tests.support.plugins import installed_plugins
 
 HISTORY = HISTORIES / "bad-deaf-leader-stays.jsonl"
 NAME = "onethrone-stale-leader"
@@ -100,6 +103,20 @@ def test_pack_names_the_uploads_that_stay_behind(
         ),
         "onethrone: nothing was masked; check the run's logs and files for secrets before you share it",
         "onethrone: the recipient can run it with: onethrone run --schedule a.zip",
+    ]
+
+
+def test_pack_names_only_the_plug_ins_from_other_packages(
+    run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first, *others = (run / "history.jsonl").read_text().splitlines()
+    op = json.loads(first)
+    op["value"]["plugins"] = ["mine", *installed().keys() & {"etcd"}]
+    (run / "history.jsonl").write_text("\n".join([json.dumps(op), *others]))
+    with installed_plugins(Plugin(name="mine", summary="Does nothing.")):
+        assert onethrone("pack", run, "--out", tmp_path / "a.zip") == 0
+    assert [line for line in capsys.readouterr().err.splitlines() if "plug-in" in line] == [
+        "onethrone: the pack does not include the plug-in mine; the recipient must install its package"
     ]
 
 

@@ -1,0 +1,1 @@
+"""An Onethrone plug-in that finds packet storms."""
