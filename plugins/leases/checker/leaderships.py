@@ -17,7 +17,7 @@ The time of each unit of work is only known to lie within a window, so only part
 
 Example: A works, is silent for longer than its lease of 4 s, and works again.
 
-    >>> from onethrone.checker.model.schema import WorkReport
+    >>> from onethrone.plugins.leases.checker.ops import WorkReport
     >>> ops = [Op(i, s * 10**9, "A", "info", "act", WorkReport(10**9)) for i, s in enumerate([1, 2, 3, 9, 10])]
     >>> [len(leadership.work_reports) for leadership in leaderships_of(LeaseTerms("etcd", 4, 6, 4), ops)]
     [3, 2]
