@@ -24,6 +24,8 @@ from onethrone.harness.util.process import machine_load
 from tests.checker.shared_histories import isolated_leader, led
 from tests.support.series import run_in_this_process
 
+TOY = "tests.toys.claimant:Claimant"
+
 
 @pytest.mark.parametrize("violation", ["two leaders", "no leader", "crash"])
 def test_only_a_safety_violation_during_the_first_boot_is_a_failure(
@@ -44,26 +46,26 @@ def test_only_a_safety_violation_during_the_first_boot_is_a_failure(
     run_in_this_process(monkeypatch, execute)
     process = RunProcess(Plan(hosts=HostsPlan(make="lab:3")), tmp_path, tmp_path, DEADLINES)
     process.has_timed_out = False
-    first_runs = FirstRuns(from_document({"targets": [{"system": "etcd"}]}), is_new=True)
+    first_runs = FirstRuns(from_document({"targets": [{"name": "toy", "system": TOY}]}), is_new=True)
     with contextlib.nullcontext() if violation == "two leaders" else pytest.raises(CannotStart):
-        first_runs.check(Job("h00001", "hosts", "lab:5", "etcd"), process, tmp_path, has_exited=True)
+        first_runs.check(Job("h00001", "hosts", "lab:5", "toy"), process, tmp_path, has_exited=True)
 
 
 @pytest.mark.slow
 def test_a_safety_violation_in_the_boot_check_of_a_waiting_target_fails_the_campaign(tmp_path: Path) -> None:
-    run = tmp_path / "check-etcd" / "check" / "20261201T210000Z"
+    run = tmp_path / "check-toy" / "check" / "20261201T210000Z"
     run.mkdir(parents=True)
     builder = led()
     builder.elect("n1", epoch=1, at=2.0, voters="n1 n2")
     builder.end(30.0, complete=False)
     builder.write(run / "history.jsonl")
-    plan = from_document({"targets": [{"system": "etcd"}], "shrink": {"share": 0}})
+    plan = from_document({"targets": [{"name": "toy", "system": TOY}], "shrink": {"share": 0}})
     campaign = tmp_path / "campaign"
     (campaign / "runs").mkdir(parents=True)
     (campaign / PLAN).write_text(plan.to_toml())
-    job = Job("", "hosts", "lab:5", "etcd", 3, "all", system="etcd", is_boot_check=True)
+    job = Job("", "hosts", "lab:5", "toy", 3, "all", system=TOY, is_boot_check=True)
 
-    boot = FailedBoot(job, tmp_path / "check-etcd")
+    boot = FailedBoot(job, tmp_path / "check-toy")
     totals = Controller(campaign, plan, SessionClock(0.0), lambda _: None, failed_boots=[boot]).run()
 
     (group,) = totals.groups.values()
@@ -79,5 +81,5 @@ def test_the_first_labs_fit_the_cpu_quota_of_a_container(
     monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(16)))
     monkeypatch.setattr(machine_load, "_CGROUP", tmp_path)
     (tmp_path / "cpu.max").write_text(f"{quota_us} 100000")
-    plan = from_document({"targets": [{"system": "etcd"}]})
+    plan = from_document({"targets": [{"name": "toy", "system": TOY}]})
     assert labs_at_start(plan, plan.hosts.ensembles[0]) == labs

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -78,24 +79,26 @@ def test_an_error_of_a_real_child_is_raised_in_its_parent_whatever_custom_code_p
     assert os.listdir(folder) == [JOURNAL]
 
 
-class PluginError(UsageError):
-    """An error whose class the core does not know, and whose constructor `pickle` could not call."""
+def error_of_a_plugin() -> Exception:
+    from onethrone.plugins.leases.runs.first_work import NoWorkReported
 
-    def __init__(self, headline: str, *, remedy: str, host: str) -> None:
-        super().__init__(f"{headline} on {host}", remedy=remedy)
-        self.host = host
+    return NoWorkReported("none\nacted", remedy="Print ACT.")
 
 
 @pytest.mark.parametrize(
-    "error",
+    "make_error",
     [
-        PluginError("none\nacted", remedy="Print ACT.", host="n1"),
-        UnusableHosts(["n1: full"]),
-        HostError("n1", "gone", status=3),
+        pytest.param(error_of_a_plugin, marks=pytest.mark.needs_plugins),
+        lambda: UnusableHosts(["n1: full"]),
+        lambda: HostError("n1", "gone", status=3),
     ],
-    ids=lambda error: type(error).__name__,
+    ids=["NoWorkReported", "UnusableHosts", "HostError"],
 )
-def test_an_error_keeps_its_class_and_fields(error: Exception, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_keeps_its_class_and_fields(
+    make_error: Callable[[], Exception], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    error = make_error()
+
     def execute(*_: Any, **__: Any) -> RunOutcome:
         raise error
 
