@@ -27,7 +27,8 @@ from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import ChildProcess
 
-PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": [{"name": "first"}, {"name": "second"}]})
+TARGETS = [{"name": name, "system": "tests.toys.claimant:Claimant"} for name in ("first", "second")]
+PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": TARGETS})
 SHRUNK = ShrunkOnHosts("epochs", "first", 3, 1, 17, ["kill"], "runs/x/1", 2, 1, 3, 3, 9, 200.0, whole=True)
 
 

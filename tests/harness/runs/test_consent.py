@@ -72,6 +72,7 @@ def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
     assert "At most 1 server may be down" in output
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("argv", "expected"),
     [

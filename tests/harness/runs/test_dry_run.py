@@ -43,12 +43,14 @@ def test_a_dry_run_has_the_schedule_of_the_real_run(
     assert onethrone(*command, "--dry-run", "--json").expect(0).stdout.strip() == real.read_text().strip()
 
 
+@pytest.mark.needs_plugins
 def test_a_dry_run_names_its_scenarios_and_what_may_prolong_the_run() -> None:
     text = onethrone("run", *shlex.split(APPLICATION), "--dry-run", "-v").expect(0).stdout
     assert "changed-address" in text
     assert "An application that hangs can add about 3 min each time" in text
 
 
+@pytest.mark.needs_plugins
 def test_a_power_command_takes_power_cuts_out_of_the_default_faults() -> None:
     """A real run leaves them out, because such hosts take minutes to boot."""
 
@@ -60,6 +62,7 @@ def test_a_power_command_takes_power_cuts_out_of_the_default_faults() -> None:
     assert not has_power_cuts(HostsPlan(names=("n1", "n2", "n3"), power_command="ipmi"))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_faults_that_only_some_systems_can_suffer_are_generated_as_for_the_run_itself() -> None:
     """Our own leader can be asked to step down; ZooKeeper's cannot."""
@@ -72,6 +75,7 @@ def test_faults_that_only_some_systems_can_suffer_are_generated_as_for_the_run_i
     assert "step-down" not in fault_types("zookeeper")
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("options", [False, True])
 def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: Path, options: bool) -> None:
     file = tmp_path / "schedule.json"

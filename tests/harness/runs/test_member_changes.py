@@ -263,6 +263,7 @@ def test_a_removal_that_only_the_leader_lists_stops_no_server(tmp_path: Path) ->
     assert len(reporters) == len(set(reporters)), "a list is recorded only when it changes"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "change", "error"),
@@ -278,6 +279,7 @@ def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: A
         dry_run(plan)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("options", [{"schedule": [{"type": "remove-member"}]}, {"spares": 1}])
 def test_the_members_of_an_attached_cluster_never_change(options: Any, tmp_path: Path) -> None:
     path = tmp_path / "plan.toml"
@@ -292,6 +294,7 @@ def test_the_simulator_refuses_a_change_once_and_not_for_each_seed(tmp_path: Pat
     assert (result.code, result.stderr.count("replace-member cannot be simulated")) == (254, 1), result.stderr
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.system
 def test_etcd_replaces_its_leader(tmp_path: Path) -> None:
     schedule = tmp_path / "replace.toml"

@@ -113,6 +113,7 @@ def forge(monkeypatch: pytest.MonkeyPatch, changes: list[Change] | None, error: 
     monkeypatch.setattr(runs, "run_on_hosts", execute_run)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ENDINGS)
 def test_every_output_of_a_run_gives_the_same_verdict(

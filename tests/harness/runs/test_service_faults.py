@@ -20,6 +20,7 @@ from tests.support.paths import ROOT
 TOY = ROOT / "tests/toys/primary.toml"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "problem"),
@@ -40,6 +41,7 @@ def test_what_no_service_can_have_is_refused(
     assert (code, problem in errors) == (254, True), errors
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "problem"),
@@ -62,6 +64,7 @@ def test_a_store_has_a_leader_and_sentinels_have_none(
     assert (code, problem in errors) == (254 if problem else 0, True), errors
 
 
+@pytest.mark.needs_plugins
 def test_the_stores_leader_is_the_last_one_to_log_that_it_leads() -> None:
     store, view = (
         StoreLeader(["e1", "e2"]),

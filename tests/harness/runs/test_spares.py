@@ -46,6 +46,7 @@ def planned(resources: contextlib.ExitStack, **options: Any) -> Plan:
     return plan_of(cast(Options, {"system": "etcd", "seed": 1} | options), resources, dry_run=True)[0]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "members", "spares"),
@@ -70,6 +71,7 @@ def test_a_run_gets_the_spares_that_its_schedule_needs(
     assert run_schedule.with_spares(plan) == plan
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("options", "error"),
     [
@@ -108,6 +110,7 @@ def test_a_command_gets_current_addresses_and_a_host_that_it_names_stays() -> No
     assert "n1 refer to n3 by address" in moves.send_all({"n3": {"do": "move", "fault": "f1"}}, 1.0)["n3"].error
 
 
+@pytest.mark.needs_plugins
 def test_a_generated_schedule_gets_its_spares_in_a_lab_and_makes_do_on_hosts_that_exist(
     resources: contextlib.ExitStack,
 ) -> None:

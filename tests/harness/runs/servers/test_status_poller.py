@@ -20,6 +20,8 @@ from onethrone.harness.systems import mixed
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.util.terminal.progress import Progress
 
+pytestmark = pytest.mark.needs_plugins
+
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 60
 LEADER, FOLLOWER = (f"Zxid: 0x500000000\nMode: {mode}\n" for mode in ("leader", "follower"))
