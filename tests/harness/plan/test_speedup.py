@@ -57,6 +57,7 @@ def test_a_deadline_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> No
     assert run_op(plan.replace(deadlines=DeadlinesPlan(convergence_s=3)))["bounds"]["convergence_s"] == 3
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "system", [*registry.names(), "zookeeper,n3=onethrone", *map(str, LEASES.glob("*corrected.toml"))]
