@@ -119,6 +119,7 @@ def test_a_campaign_killed_with_its_labs_busy_leaves_nothing_and_runs_the_aborte
     until(lambda: not children(campaign), "nothing is left")
 
 
+@pytest.mark.needs_plugins
 def test_a_system_whose_program_is_missing_is_refused_before_it_starts(tmp_path: Path) -> None:
     toy = tmp_path / "toy.toml"
     toy.write_text(USURPER.read_text().replace("exec python3", "exec no-such-program"))

@@ -121,6 +121,7 @@ def test_options_of_any_length_are_refused_in_a_line(capsys: pytest.CaptureFixtu
     assert refused(capsys, *argv)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("host", ["x" * 300, "a..b", "\udcff"])
 def test_an_address_that_no_resolver_takes_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], host: str
@@ -198,6 +199,7 @@ def test_a_snapshot_that_is_whole_and_none_is_refused_at_the_start(tmp_path: Pat
         Agent(config, Server, bug="", events=EventsFile(None), journal=None)
 
 
+@pytest.mark.needs_plugins
 def test_failover_refuses_extra_options_that_are_not_toml(capsys: pytest.CaptureFixture[str]) -> None:
     assert "config: must be TOML" in refused(capsys, "failover", "--system", "pysyncobj/config=9h")
 

@@ -46,7 +46,7 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
             ("--schedule", "{tmp}/broken.json"),
             "broken.json: cannot read the schedule: invalid JSON at line 1, column 2\n",
         ),
-        (("--system", "nats", "--time-limit", "30"), "30 s is too short"),
+        pytest.param(("--system", "nats", "--time-limit", "30"), "30 s is too short", marks=pytest.mark.needs_plugins),
         (("--hosts", "lab:2"), "onethrone: an election needs at least 3 voting servers"),
         (("--plan", "{tmp}/plan.toml"), "nowhere.json: No such file"),
     ],

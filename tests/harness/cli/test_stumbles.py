@@ -31,9 +31,14 @@ def test_a_fault_that_no_fault_type_does_gets_no_guess(
     [
         ("run --system etcd --dry-run", "lab3", "lab:3"),
         ("run --system etcd --dry-run", "3", "lab:3"),
-        ("run --store etcd --candidate true --dry-run", "containers4", "containers:4"),
+        pytest.param(
+            "run --store etcd --candidate true --dry-run",
+            "containers4",
+            "containers:4",
+            marks=pytest.mark.needs_plugins,
+        ),
         ("campaign --system etcd --dry-run", "vms3", "vms:3"),
-        ("failover --system etcd", "lab-5", "lab:5"),
+        pytest.param("failover --system etcd", "lab-5", "lab:5", marks=pytest.mark.needs_plugins),
         ("hosts check", "lab3", "lab:3"),
         ("hosts up --dir unused", "3", "lab:3"),
     ],
@@ -52,13 +57,20 @@ def test_a_real_host_may_have_a_name_like_a_lab() -> None:
 
 @pytest.mark.parametrize(
     ("words", "meant"),
-    [("rnu", "run"), ("help", "--help"), ("campain", "campaign"), ("system chekc", "check"), ("hosts dwon", "down")],
+    [
+        ("rnu", "run"),
+        ("help", "--help"),
+        ("campain", "campaign"),
+        pytest.param("system chekc", "check", marks=pytest.mark.needs_plugins),
+        ("hosts dwon", "down"),
+    ],
 )
 def test_a_mistyped_command_suggests_the_right_one(words: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
     code, _, err = command(capsys, *words.split())
     assert (code, f"Did you mean '{meant}'?" in err) == (254, True), err
 
 
+@pytest.mark.needs_plugins
 def test_a_mistake_in_the_packages_of_a_plan_is_bad_input(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "plan.toml").write_text('hosts.make = "lab:3"\n[[packages]]\npython = 3\n')
     code, _, err = command(capsys, "run", "--plan", tmp_path / "plan.toml", "--dry-run")

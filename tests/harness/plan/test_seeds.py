@@ -24,6 +24,7 @@ def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.needs_plugins
 def test_a_plan_without_a_seed_gets_a_new_one_that_its_saved_copy_keeps() -> None:
     Path("plan.toml").write_text(LAB)
     first, second = planned(plan="plan.toml"), planned(plan="plan.toml")
@@ -32,6 +33,7 @@ def test_a_plan_without_a_seed_gets_a_new_one_that_its_saved_copy_keeps() -> Non
     assert planned(plan="saved.toml").seed == first.seed
 
 
+@pytest.mark.needs_plugins
 def test_a_plan_and_the_same_options_have_the_same_defaults() -> None:
     Path("plan.toml").write_text(f"seed = 0\n{LAB}")
     assert planned(plan="plan.toml") == planned(system="onethrone", hosts="lab:3", seed=0)

@@ -35,6 +35,7 @@ def test_lost_writes_are_shown_although_durability_is_not_enforced(is_complete: 
     assert "Not tested  lost writes" not in output
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("resumes", [True, False])
 def test_an_overlap_that_no_lease_can_prevent_is_shown(resumes: bool, tmp_path: Path) -> None:
     builder = LeaseHistoryBuilder()
@@ -62,6 +63,7 @@ def test_a_primary_that_lost_an_append_has_not_kept_all(second: list[int], tmp_p
     assert "Not tested  lost writes" not in output
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(("outcome", "line"), [("info", "n2 answers a read"), ("fail", "the write 9 to lb:5000")])
 def test_a_write_through_a_proxy_names_no_server(outcome: str, line: str, tmp_path: Path) -> None:
     kept = [[1, 5], [9, 9]] if outcome == "fail" else [[1, 5]]

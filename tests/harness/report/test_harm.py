@@ -128,6 +128,7 @@ def test_each_quantity_has_one_value(name: str) -> None:
     assert re.findall(r"(?:for|lasted|took) \d+\.\d\d+ s", " ".join(sentences)) == []
 
 
+@pytest.mark.needs_plugins
 def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(tmp_path: Path) -> None:
     script = lease_scripts.limit().isolate("n3", 60, 75).works("n4", 70, 72, 3)
     page = build(script.write(tmp_path), check(tmp_path))
@@ -136,6 +137,7 @@ def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(
     assert figure.note == "not counting a case of 3.8 s, which is not a violation"
 
 
+@pytest.mark.needs_plugins
 def test_a_gap_between_two_holders_is_no_outage_while_another_candidate_works(tmp_path: Path) -> None:
     script = lease_scripts.Script().works("n2", 3, 40, 1).works("n3", 30, token=2).works("n2", 40.2, 60, 3)
     text = page_text(script.works("n2", 80, 81, 4).write(tmp_path))
@@ -143,6 +145,7 @@ def test_a_gap_between_two_holders_is_no_outage_while_another_candidate_works(tm
     assert "no leader for 20" not in text
 
 
+@pytest.mark.needs_plugins
 def test_hosts_are_labeled_with_their_roles(tmp_path: Path) -> None:
     text = page_text(lease_scripts.valid().write(tmp_path))
     assert re.search(r"n1\s+\(lock service\)", text)

@@ -96,6 +96,7 @@ def test_another_bug_with_the_same_impact_is_not_taken_for_it(name: str, edit: t
     assert finding_of(folder) is None
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize("edit", [("3.4.16", "3.5.16"), ('"effects":[{"disk"', '"effects":[{"paused"')])
 def test_a_lost_lease_is_put_down_only_to_a_hang_of_an_old_etcd(edit: tuple[str, str], tmp_path: Path) -> None:
     assert finding_of(run_folder(tmp_path, "hung-sync", edit)) is None
@@ -109,6 +110,7 @@ def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -
     assert known_finding(check(folder), timeline) is None
 
 
+@pytest.mark.needs_plugins
 def test_a_failure_is_tried_with_the_fix_and_shrunk_for_its_worst_impact(tmp_path: Path) -> None:
     assert commands_of(run_folder(tmp_path, "forgets-term")) == [
         "run --schedule RUN --system pysyncobj@0.3.16",
@@ -143,6 +145,7 @@ def test_a_busy_machine_is_not_blamed_for_a_log_that_was_not_understood(tmp_path
     assert [step.label for step in next_steps(folder, verdict, Timeline.of(read(folder)))] == ["Repeat the run"]
 
 
+@pytest.mark.needs_plugins
 def test_the_terminal_gets_the_explanation_the_finding_and_the_next_command(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "forgets-term")
     explanation, finding, step = str(make_briefing(folder, check(folder))).split("\n\n")
@@ -151,6 +154,7 @@ def test_the_terminal_gets_the_explanation_the_finding_and_the_next_command(tmp_
     assert step.endswith(f"onethrone run --schedule {folder} --system pysyncobj@0.3.16")
 
 
+@pytest.mark.needs_plugins
 def test_a_warning_is_explained_and_can_be_shrunk(tmp_path: Path) -> None:
     name = "the-bug-report-quotes-the-old-holder-and-keeps-limits-apart.jsonl.gz"
     history = gzip.decompress((ROOT / "tests/snapshots/inputs/histories" / name).read_bytes())

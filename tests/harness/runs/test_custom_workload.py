@@ -20,6 +20,7 @@ def test_the_guide_shows_the_example() -> None:
     assert all(definition.strip() in guide for definition in CHECKS.read_text().split("\n\n\n")[1:])
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.system
 def test_a_workload_runs_through_a_failover_and_its_guarantee_reads_the_final_lists(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from tests.support.lab_runs import latest_run, onethrone
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.needs_plugins]
 
 SYSTEM = """
 detect_s = 2

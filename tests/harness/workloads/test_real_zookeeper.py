@@ -22,6 +22,7 @@ from tests.support.ensembles import SETTINGS, Servers
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.needs_plugins
 def test_what_is_created_through_one_server_is_read_through_another(zookeeper: Servers) -> None:
     with zookeeper.client("n1") as item, zookeeper.client("n2") as two:
         assert item.create("/client", b"parent") == "/client"
@@ -39,6 +40,7 @@ def test_what_is_created_through_one_server_is_read_through_another(zookeeper: S
         two.ping()
 
 
+@pytest.mark.needs_plugins
 def test_what_zookeeper_refuses_surely_did_not_happen(zookeeper: Servers) -> None:
     with zookeeper.client("n3") as client:
         client.create("/refused", b"")
@@ -53,6 +55,7 @@ def test_what_zookeeper_refuses_surely_did_not_happen(zookeeper: Servers) -> Non
             client.create("not a path", b"")
 
 
+@pytest.mark.needs_plugins
 def test_a_stopped_server_leaves_a_write_unknown_within_the_deadline(zookeeper: Servers) -> None:
     with zookeeper.client("n1") as client:
         zookeeper.kill("n1", signal.SIGSTOP)
@@ -65,6 +68,7 @@ def test_a_stopped_server_leaves_a_write_unknown_within_the_deadline(zookeeper: 
     zookeeper.wait_until_all_serve()
 
 
+@pytest.mark.needs_plugins
 def test_four_letter_words_answer(zookeeper: Servers) -> None:
     zookeeper.wait_until_all_serve()
     assert zookeeper.ask("n1", "ruok") == "imok"
@@ -89,6 +93,7 @@ def servers_in_use(history: Path) -> list[str]:
     return [op.server for op in last.values() if op.server and op.type in ("invoke", "ok")]
 
 
+@pytest.mark.needs_plugins
 def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_once(
     zookeeper: Servers, tmp_path: Path
 ) -> None:
@@ -157,6 +162,7 @@ def one_thing_after_the_other(ops: list[Op]) -> None:
         assert all(op.type != "info" for op in mine[:-1]), "a process ends with what it does not know"
 
 
+@pytest.mark.needs_plugins
 def test_stopping_does_not_wait_for_a_server_that_answers_nothing(
     zookeeper: Servers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

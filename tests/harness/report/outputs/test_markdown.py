@@ -23,6 +23,7 @@ def markdown(path: Path, capsys: pytest.CaptureFixture[str]) -> str:
     return capsys.readouterr().out
 
 
+@pytest.mark.needs_plugins
 def test_a_bug_report_has_the_order_of_the_page(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     folder = tmp_path / "nightly" / "20261221T073620Z"
     folder.mkdir(parents=True)

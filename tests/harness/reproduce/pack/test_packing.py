@@ -156,6 +156,7 @@ def what_hosts_get(plan: Plan) -> str:
 # ---- the sender ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.needs_plugins
 def test_a_pack_has_no_secret_and_names_all_that_it_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     encoded = base64.b64encode(f"me:{SECRET}Set".encode()).decode()
     options = OPTIONS | {"settings": [f"password={SECRET}Set", f"flags=-v --api-key {SECRET}Flag"]}
@@ -182,6 +183,7 @@ def test_a_pack_has_no_secret_and_names_all_that_it_lacks(monkeypatch: pytest.Mo
     assert Path("again.zip").read_bytes() == Path("sent.zip").read_bytes()
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("password", ["a", "n1", "7", "leader", "kill", "info", "usurper", "ensemble", "thingd"])
 def test_a_common_password_leaves_the_history_as_it_is(password: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -200,6 +202,7 @@ def test_a_common_password_leaves_the_history_as_it_is(password: str, monkeypatc
     assert 'password = "<left-out secret password>"' in Path("sent/plan.toml").read_text()
 
 
+@pytest.mark.needs_plugins
 def test_a_run_without_secrets_is_packed_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     run = failed({"system": "etcd"})
     before = {str(path.relative_to(run)): path.read_bytes() for path in run.rglob("*") if path.is_file()}
@@ -207,6 +210,7 @@ def test_a_run_without_secrets_is_packed_as_it_is(monkeypatch: pytest.MonkeyPatc
     assert before.items() <= set(contents())
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_compressed_history_is_masked(monkeypatch: pytest.MonkeyPatch) -> None:
     run = failed(OPTIONS, f"I know {SECRET}Set")
@@ -220,6 +224,7 @@ def test_a_compressed_history_is_masked(monkeypatch: pytest.MonkeyPatch) -> None
 # ---- the receiver ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "command", [("run", "--schedule"), ("shrink",), ("bisect", "--versions", "1.0..2.0")], ids=lambda words: words[0]
@@ -239,6 +244,7 @@ def test_one_error_names_all_that_is_missing_and_its_advice_works(
     assert Path("again.zip").read_bytes() == Path("sent.zip").read_bytes()
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("where", [".", "elsewhere"])
 def test_a_node_worker_runs_given_its_modules(where: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -249,6 +255,7 @@ def test_a_node_worker_runs_given_its_modules(where: str, monkeypatch: pytest.Mo
     assert str(Path(where, "node_modules").resolve()) in what_hosts_get(plan)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_secrets_in_commands_and_copied_files_come_back(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("src/index.js").write_text(f"connect('postgres://me:{SECRET}Url@db')")
@@ -261,6 +268,7 @@ def test_secrets_in_commands_and_copied_files_come_back(monkeypatch: pytest.Monk
     assert "me:from-the-shell@db" in got
 
 
+@pytest.mark.needs_plugins
 def test_a_default_a_number_an_inline_key_and_a_chosen_build_come_back(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("other.toml").write_text(f"""{PATTERNS}
         start = "thingd {{password}} {{pin}}"  # was: --password {SECRET}Old
@@ -290,6 +298,7 @@ def test_the_command_that_starts_an_attached_server_comes_back(monkeypatch: pyte
     assert "PASSWORD=mine " in attach_of(plan_that_runs(monkeypatch, "run", "--schedule", "sent.zip", *options)).start
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_the_key_of_a_store_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("store.toml").write_text(f"{PATTERNS}start = 'stored'\nports = [1]\nfiles.key.from = 'server.key'")
@@ -300,6 +309,7 @@ def test_the_key_of_a_store_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
     assert KEY_LINE in what_hosts_get(plan)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("setting", ["api_key=mine", "flags=--api-key=mine"])
 def test_a_setting_of_a_built_in_system_comes_back(setting: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -345,6 +355,7 @@ onethrone.run = lambda **options: pytest.fail(plan_of(options, contextlib.ExitSt
 """A pytest plug-in that ends a test when it has a complete plan."""
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("thing.toml").write_text(re.sub("programs.*", "", THING))  # then no copy has a note of the sender's folder
@@ -377,6 +388,7 @@ def test_the_test_in_a_pack_takes_the_same_supplies(monkeypatch: pytest.MonkeyPa
     assert all(text in printed for text in ('password = "mine"', f"{Path.cwd()}/checks.py:holds", "a saved copy"))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_marker_is_never_used_as_a_value(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("plain.toml").write_text(f"{PATTERNS}start = 'thingd --password {SECRET}'")
@@ -388,6 +400,7 @@ def test_a_marker_is_never_used_as_a_value(monkeypatch: pytest.MonkeyPatch) -> N
 # ---- a hostile pack --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [".env", ".ssh/config", "server.key", "tls", "tls/notes.txt", "../outside", "/etc/hosts"]
@@ -404,6 +417,7 @@ def test_a_pack_cannot_take_private_files_that_nobody_named(name: str, monkeypat
     assert f"  {name}: " in onethrone("run", "--schedule", "sent", "--trust").expect(254).stderr
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_what_a_pack_would_take_is_listed_before_it_is_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     sent(failed(NODE), monkeypatch)

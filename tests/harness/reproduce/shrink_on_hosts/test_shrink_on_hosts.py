@@ -96,6 +96,7 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
     return shrunk
 
 
+@pytest.mark.needs_plugins
 def test_a_schedule_is_shrunk_to_the_fault_that_violates_the_guarantee(
     shrink: Callable[..., ShrunkOnHosts], tmp_path: Path, schedule: Schedule
 ) -> None:
@@ -117,6 +118,7 @@ def test_a_failure_that_comes_every_second_time_needs_two_tries(shrink: Callable
     assert shrink(hosts).faults == 1
 
 
+@pytest.mark.needs_plugins
 def test_a_failure_that_does_not_come_again_is_no_beginning(shrink: Callable[..., ShrunkOnHosts]) -> None:
     with pytest.raises(NotReproduced, match=r"not reproduce the unique-leader violation with .* in 2 runs"):
         shrink(Hosts({"none of them"}))
@@ -152,6 +154,7 @@ def test_a_search_that_was_interrupted_in_its_first_run_continues(shrink: Callab
     assert shrink(Hosts({"f2"})).faults == 1
 
 
+@pytest.mark.needs_plugins
 def test_the_runs_of_one_system_do_not_answer_for_another(shrink: Callable[..., ShrunkOnHosts]) -> None:
     shrink(Hosts({"f2"}), runs_max=1)
     with pytest.raises(UsageError, match="tested a different system"):
@@ -307,6 +310,7 @@ def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
     assert len(guesses[0]) < len(whole.faults)
 
 
+@pytest.mark.needs_plugins
 def test_only_earlier_pod_deletions_are_added_to_a_guess() -> None:
     types = ("delete-pod", "kill", "pause", "delete-pod")
     faults = [{"type": name, "targets": "leader", "at_s": 5 * at, "for_s": 1} for at, name in enumerate(types, 1)]
@@ -319,6 +323,7 @@ def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.Cap
     assert "--failures 3 needs --tries 3 or more" in capsys.readouterr().err
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     ("guarantee", "error"),
     [("trms", "unknown guarantee 'trms'"), ("no-crash", "did not violate no-crash"), ("terms", "aims at epochs")],

@@ -180,6 +180,7 @@ def test_a_journal_cannot_lead_out_of_its_folder(tmp_path: Path) -> None:
         series_in(tmp_path)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.timeout(600)
