@@ -59,6 +59,8 @@ _SETTING_KEYS = (
 
 PLUGIN_OF_OP = {"act": "leases", "lead": "leases", "want": "leases", "kubelet": "kubernetes", "voters": "kubernetes"}
 """Maps the ops that any history of release 0.6 could have to the plug-ins that now declare them."""
+PLUGIN_OF_PLAN_KEY = {key: key for key in ("applications", "attach", "images", "kubernetes")} | {"packages": "pypi"}
+"""Maps the keys that any plan of release 0.6 could have to the plug-ins that now declare them."""
 PLUGIN_OF_ROUTED_CLIENT = "applications"
 """The plug-in that now checks client ops with `via`. In release 0.6, nothing in the `run` op announced them."""
 PLUGIN_OF_OUTSIDE_CONTENDERS = "leases"

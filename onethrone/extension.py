@@ -78,12 +78,15 @@ class Declaration:
             counts as not installed.
         extends: The plug-ins that may be missing, because it imports them only in code that they call, such as an
             `Offer`.
+        switched_on_by: For a plug-in that is of no use without some input, how users give it, such as "--acme FILE".
+            A plan that has only the plug-in's name, from `--plugin`, is refused with this advice.
     """
 
     name: str
     summary: str
     needs: tuple[str, ...] = ()
     extends: tuple[str, ...] = ()
+    switched_on_by: str = ""
 
 
 @dataclass(frozen=True)

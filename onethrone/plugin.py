@@ -97,7 +97,10 @@ class Campaigning:
     planning: Loader[CampaignPlanning] | None = None
     """How a campaign is planned and forecast."""
     counting: Loader[CampaignCounting] | None = None
-    """What a campaign records about each run."""
+    """What a campaign records about each run whose history names the plug-in.
+
+    It only does so if the plug-in also declares `history`, `checks`, `fault_types` or `report`.
+    """
     series: Loader[SeriesRules] | None = None
     """When two runs test the same thing, and how a schedule may be shrunk."""
     tests: Loader[RegressionTests] | None = None

@@ -16,6 +16,7 @@ import msgspec
 
 from onethrone.checker.model.schema import LIMITS
 from onethrone.checker.text.plural import plural
+from onethrone.extension import require
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import custom, keys, latency, left_out, speedup, thresholds, warning_policy
@@ -24,7 +25,7 @@ from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.options import all_options
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.rules import plan_rules
-from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, system_of
+from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names, plugins_of, system_of
 from onethrone.harness.systems import conformance, notation, registry, services
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
@@ -95,7 +96,7 @@ def problems(plan: Plan) -> list[Problem]:
     if mistakes := [problem for rules in all_rules for problem in rules.fatal_problems(plan)]:
         return mistakes
     ensemble = plan.ensemble
-    result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
+    result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan), *_plugin_problems(plan)]
     result += [problem for part in keys.parts_in(plan.parts) for problem in out_of_range(part)]
     result += [
         Problem("nemesis", "faults", f"unknown fault type {fault_type!r}{fault_type_hint(fault_type)}")
@@ -188,6 +189,13 @@ def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
 
 
 # ---- hosts, voters ---------------------------------------------------------------------------------------------------
+
+
+def _plugin_problems(plan: Plan) -> Iterator[Problem]:
+    """Refuses plug-ins that would describe the run in terms of a feature that it does not have."""
+    for plugin in require(plan.plugins or ()):
+        if plugin.switched_on_by and plugin.name not in plugins_of(plan.replace(plugins=None)):
+            yield Problem("", "plugins", f"{plugin.name} cannot be switched on by name; use {plugin.switched_on_by}")
 
 
 def _directory_problems(plan: Plan) -> list[Problem]:

@@ -16,7 +16,7 @@ import msgspec
 import tomli_w
 
 from onethrone import _old_files
-from onethrone.extension import NO_PARTS, Parts
+from onethrone.extension import NO_PARTS, Parts, PluginError, require, unusable
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.plan import key_files
 from onethrone.harness.plan import keys as plan_keys
@@ -144,6 +144,8 @@ def decode(
     if names_system:
         fields |= _system_fields(document, fields, hints, problems, at, as_data)
         misplaced = [_point_to_settings(problem, fields, at) for problem in misplaced]
+    if plan_keys.FIELD in kind.__struct_fields__:
+        misplaced = [_point_to_plugin(one) if one.table == at and one.key not in hints else one for one in misplaced]
     problems += misplaced
     return kind(**fields)
 
@@ -200,6 +202,16 @@ def _parse_system(value: Any) -> tuple[str, Document, dict[str, str]]:
     if duplicates := sorted(inline.keys() & table.keys()):
         raise UsageError(f"{duplicates[0]} is set twice, in {text!r} and in the system's table; remove one")
     return name, table | inline, by_host
+
+
+def _point_to_plugin(problem: Problem) -> Problem:
+    """Returns the problem of an unknown key, with a better message if the key's plug-in is missing or broken."""
+    if problem.key in _old_files.PLUGIN_OF_PLAN_KEY or problem.key in unusable():
+        try:
+            require([_old_files.PLUGIN_OF_PLAN_KEY.get(problem.key, problem.key)])
+        except PluginError as error:
+            return problem._replace(message=f"unknown key; {error}")
+    return problem
 
 
 def _point_to_settings(problem: Problem, fields: Mapping[str, Any], at: str) -> Problem:

@@ -157,11 +157,9 @@ def group_reasons(verdict: Verdict) -> list[ReasonGroup]:
         explanations.update(wording.explanations)
     for reason in verdict.inconclusive:
         title, advice = explanations.get(reason.code, ("The run tested too little to pass.", ""))
-        title = title.format(
-            leader=verdict.words.leader,
-            epoch=verdict.words.epoch,
-            cluster=visible(describe_cluster(verdict.cluster_under_test)),
-        )
+        # Not `str.format`, because a plug-in's title may have other braces.
+        title = title.replace("{leader}", verdict.words.leader).replace("{epoch}", verdict.words.epoch)
+        title = title.replace("{cluster}", visible(describe_cluster(verdict.cluster_under_test)))
         group = reason_groups.setdefault(reason.code, ReasonGroup(title, [], advice))
         group.messages.append(visible(reason.message))
     return list(reason_groups.values())

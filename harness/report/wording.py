@@ -83,7 +83,10 @@ class VerdictWording:
     """A plug-in's additions to the text about a verdict. Everything is optional."""
 
     explanations: ClassVar[Mapping[str, tuple[str, str]]] = {}
-    """The title and the advice for each code of its inconclusive reasons. They take precedence over the core's."""
+    """The title and the advice for each code of its inconclusive reasons. They take precedence over the core's.
+
+    In a title, `{leader}`, `{epoch}` and `{cluster}` are replaced with the system's words.
+    """
 
     def rows(self, verdict: Verdict) -> Iterable[TerminalRow]:
         """Returns its own rows for the terminal."""

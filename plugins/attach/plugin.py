@@ -77,6 +77,7 @@ def _attached_on_host() -> ModuleType:
 PLUGIN = Plugin(
     name="attach",
     summary="Tests servers that are already running.",
+    switched_on_by="an [attach] table in the plan",
     campaigns=(Campaigning(planning=_campaign_planning),),
     offers=(*(Offer("onethrone.systems", name, partial(_for_systems, name)) for name in _FOR_SYSTEMS),),
     platforms=(PlatformLoaders(_traits, _platform),),

@@ -86,6 +86,7 @@ def _campaign_planning() -> CampaignPlanning:
 PLUGIN = Plugin(
     name="compose",
     summary="Tests the cluster in a Compose file.",
+    switched_on_by="--system with a Compose file",
     needs=("attach", "conda", "images", "system_files"),  # docker-compose comes from conda-forge
     extends=("applications", "dask"),
     campaigns=(Campaigning(planning=_campaign_planning),),

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from onethrone.extension import offers_to
+from onethrone.extension import offered, offers_to
 from onethrone.harness.plan.schema import Plan
 
 SettingValues = dict[str, Any] | None
@@ -36,6 +36,5 @@ class WorkerInputs:
 
 
 def offered_inputs() -> list[WorkerInputs]:
-    """Loads the offers of all installed plug-ins."""
-    offered = (load() for load in offers_to("dask").values())
-    return [inputs for inputs in offered if isinstance(inputs, WorkerInputs)]
+    """Loads the offers of all installed plug-ins. Raises PluginError if one has the wrong type."""
+    return [offered(load, WorkerInputs) for load in offers_to("dask").values()]

@@ -67,6 +67,7 @@ def _changes() -> ChangeFinder:
 PLUGIN = Plugin(
     name="incidents",
     summary="Turns the logs of a real incident into a run.",
+    switched_on_by="`onethrone import`",
     commands=(
         Subcommand(
             "import", "Analyze the logs of a real incident, and guess its faults.", "Reproduce a failure", _command

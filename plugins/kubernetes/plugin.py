@@ -232,6 +232,7 @@ def _in_pod_on_host() -> ModuleType:
 PLUGIN = Plugin(
     name="kubernetes",
     summary="Tests a system on a Kubernetes cluster.",
+    switched_on_by="a [kubernetes] table in the plan",
     needs=("attach", "images"),
     extends=("applications",),
     offers=(Offer("applications.waits", "kubernetes", _wait_wording),),

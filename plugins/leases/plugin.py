@@ -240,6 +240,7 @@ def _system_part(name: str) -> object:
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
+    switched_on_by="--candidate",
     needs=("conda", "images", "system_files"),
     extends=("bisect", "dask", "failover_times", "known_bugs"),
     campaigns=(Campaigning(planning=_campaign_planning, series=_series_rules, counting=_campaign_counting),),

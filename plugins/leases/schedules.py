@@ -10,7 +10,7 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.plan.generated_schedule import allowances_s
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
-from onethrone.harness.runs.scheduling.rules import HostBackends, ScheduleExtension, ScheduleRules
+from onethrone.harness.runs.scheduling.rules import HostBackends, ScheduleExtension, ScheduleRules, UsualFaults
 from onethrone.nemesis import dns_rounds, generator
 from onethrone.nemesis.faults import FAULT_TYPES, backends_of
 from onethrone.nemesis.schedule import Schedule
@@ -69,28 +69,32 @@ class _LeaseScheduleRules(ScheduleRules):
         run_op = parse_run(run)
         # If the user asked for DNS faults, they get every wrong answer, however long the recovery from it takes.
         costs_s = {} if self.plan.nemesis.faults else allowances_s(run_op)
-        return lease_context(self._roles(capabilities, run_op), self.time_unit_s)._replace(
+        context = lease_context(self._roles(capabilities, run_op), self.time_unit_s)._replace(
             events=tuple(events_of(self.plan, self.system)),
             answers=dns_rounds.affordable(costs_s, time_limit_s(self.plan, self.system)),
             max_down=self.plan.nemesis.max_down,
             plugins=self.plugins,
         )
+        return self.extend_context(context, run)
 
     def _roles(self, capabilities: HostBackends, run: RunOp) -> LeaseRoles:
         """Returns the number of lock service hosts and of candidates, and the fault types that each role supports."""
         system, asked_for = self.system, self.plan.nemesis.faults
+        own = tuple(self.usual_fault_types())
+        usual = self.extend_fault_types(UsualFaults(own, (), frozenset()))  # our scenarios use no supporting faults
+        added = [name for name in usual.random if name not in own]
 
         def can_do(host: str, fault_type: str) -> bool:
             return (
                 FAULT_TYPES[fault_type].works_with(capabilities[host])
                 and fault_type not in system.server(host).unsupported_faults
+                and fault_type not in usual.unsupported
             )
 
         def fault_types_of(role: Collection[str], defaults: list[str]) -> list[str]:
             """Returns the wanted fault types that all hosts of the role support."""
             supported = []
-            usual = self.usual_fault_types()
-            for fault_type in asked_for or [name for name in defaults if name in usual]:
+            for fault_type in asked_for or [name for name in dict.fromkeys(defaults + added) if name in usual.random]:
                 # A network fault affects links between the hosts of both roles.
                 hosts = capabilities if FAULT_TYPES[fault_type].shaped else role
                 if all(can_do(host, fault_type) for host in hosts):

@@ -116,9 +116,19 @@ class ScheduleRules:
             max_down=plan.nemesis.max_down,
             plugins=self.plugins,
         )
+        return self.extend_context(context, run)
+
+    def extend_context(self, context: Context, run: Mapping[str, Any]) -> Context:
+        """Applies each plug-in's `ScheduleExtension.context`. A subclass that replaces `context` must call it."""
         for extension in schedule_extensions(self.plugins):
-            context = extension.context(plan, system, parse_run(run), context)
+            context = extension.context(self.plan, self.system, parse_run(run), context)
         return context
+
+    def extend_fault_types(self, usual: UsualFaults) -> UsualFaults:
+        """Applies each plug-in's `ScheduleExtension.fault_types`. A subclass that replaces `context` must call it."""
+        for extension in schedule_extensions(self.plugins):
+            usual = extension.fault_types(self.plan, self.system, usual)
+        return usual
 
     def _fault_types(self, capabilities: HostBackends) -> tuple[list[str], list[str]]:
         """Returns the random and the supporting fault types. Every host must support them, since any may lead."""
@@ -131,8 +141,7 @@ class ScheduleRules:
             SUPPORTING if platform.manages_servers or platform.default_fault_types is not None else (),
             frozenset(name for host in capabilities for name in system.server(host).unsupported_faults),
         )
-        for extension in schedule_extensions(self.plugins):
-            usual = extension.fault_types(plan, system, usual)
+        usual = self.extend_fault_types(usual)
         if plan.nemesis.faults:
             usual = usual._replace(random=plan.nemesis.faults, supporting=())
         possible = [

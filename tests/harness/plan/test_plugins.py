@@ -140,3 +140,11 @@ print(*(name for name in sys.modules if name.startswith("onethrone.plugins.") an
 """
     output = subprocess.run([sys.executable, "-c", code, path], capture_output=True, text=True, check=True).stdout
     assert [name for name in output.split() if not name.endswith(".plugin")] == []
+
+
+@pytest.mark.parametrize(("key", "plugin"), [("acme", "acme"), ("kubernetes", "kubernetes"), ("packages", "pypi")])
+def test_an_unknown_key_names_its_missing_plugin(path: Path, key: str, plugin: str) -> None:
+    path.write_text(f"[{key}]\nsize = 2\n")
+    broken = Plugin(name=plugin, summary="", needs=("absent",))
+    with installed_plugins(broken), pytest.raises(UsageError, match=f"{key}: unknown key; the plug-in '{plugin}'"):
+        file.load(path)
