@@ -99,6 +99,16 @@ class ClusterView(msgspec.Struct, frozen=True):
         return self.leader
 
     @property
+    def standbys(self) -> tuple[str, ...]:
+        """The contenders that are ready to take over."""
+        return ()
+
+    @property
+    def contender_roles(self) -> dict[str, str]:
+        """The role that a live cluster shows for each contender while it is running."""
+        return {}
+
+    @property
     def groups(self) -> dict[str, set[str]]:
         """The hosts of each target word that selects a whole role."""
         servers = set(self.servers)

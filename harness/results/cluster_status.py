@@ -21,7 +21,7 @@ GROUPS_LISTED = 10
 class ClusterStatus:
     """Answers a test's questions about roles from the monitor. A `group` of None means all groups. Thread-safe.
 
-    If others than the servers compete, a subclass overrides `leaders_of`, `followers` and `reported_role`.
+    If others than the servers compete, their roles come from the monitor's `ClusterView`.
     """
 
     def __init__(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> None:
@@ -33,7 +33,7 @@ class ClusterStatus:
 
         Returns None if any of the groups has no leader, or its leader is paused or in `other_than`.
         """
-        leader, of_groups = self.monitor.read(lambda leaders: self.leaders_of(leaders, group))
+        leader, of_groups = self.monitor.read(lambda leaders: self._leaders_of(leaders, group))
         is_usable = all(
             host and host not in other_than and not self.monitor.processes.is_paused(host) for host in of_groups
         )
@@ -42,6 +42,8 @@ class ClusterStatus:
     def followers(self, leader: str, group: str | None = None) -> list[str]:
         """Returns the other voters that are running and not paused, even if they have not joined the leader yet."""
         view = self.monitor.view()
+        if view.contenders:
+            return [host for host in self.hosts if host in view.standbys and host != leader]
         left_out = {leader, *view.observers, *view.down}
         members = (host for host in self.hosts if self._reports(host, group))
         return [host for host in members if host not in left_out and not self.monitor.processes.is_paused(host)]
@@ -78,8 +80,11 @@ class ClusterStatus:
         """Returns the host's last report for each of its groups, or only for `group` if that is given."""
         return {name: report for name, report in self.monitor.reports(host).items() if group in (None, name)}
 
-    def leaders_of(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
+    def _leaders_of(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
         """Returns the overall leader of the selected groups, and a list with the leader of each."""
+        if self.monitor.contenders:
+            leader = self.monitor.view().tested_leader
+            return leader, [leader]
         return leaders.leader(group), [leaders.leader(name) for name in self._groups(group)]
 
     def _of_host(self, host: str, group: str | None) -> tuple[str, int | None]:
@@ -90,9 +95,11 @@ class ClusterStatus:
             return "down", None
         if self.monitor.processes.is_paused(host):
             return "paused", None
-        return self.reported_role(host, group)
+        if role := self.monitor.view().contender_roles.get(host):
+            return role, None
+        return self._reported_role(host, group)
 
-    def reported_role(self, host: str, group: str | None) -> tuple[str, int | None]:
+    def _reported_role(self, host: str, group: str | None) -> tuple[str, int | None]:
         """Returns a running server's role and epoch from its reports. The epoch is None with several groups."""
         reports = self._reports(host, group)
         first = next(iter(reports.values()), None)

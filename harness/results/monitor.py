@@ -128,6 +128,9 @@ class ClusterMonitor:
     def on_contender_report(self, host: str, f: str) -> None:
         """Lets a subclass update its view after a contender's op `f`. The caller holds the lock."""
 
+    def on_heartbeat(self, host: str) -> None:
+        """Tells a subclass that a host's `ServerSpec.heartbeat` has new lines. The caller does not hold the lock."""
+
     def is_led(self, servers: Iterable[str], condition: Callable[[Sequence[str]], bool]) -> bool:
         """Returns True if the electing servers among `servers` meet `condition`, or if there are none."""
         hosts = set(servers)

@@ -81,6 +81,9 @@ LOG_PERIOD_MAX_S = 0.1
 SERVICE_LOG_PERIOD_S = 0.25
 """Seconds between two reads of a service's log, from which no op comes."""
 
+HEARTBEATS = "heartbeats"
+"""The name of the stream of a `ServerSpec.heartbeat`."""
+
 QUOTED_BYTES = 2000
 """How much of the end of a command's standard error is quoted."""
 
@@ -97,9 +100,8 @@ def log_period_s(detect_s: float) -> float:
 class Deployment:
     """The injectors and servers of one run. As a context manager, it starts the injectors, and cleans up on exit.
 
-    A plug-in's subclass works with `cluster`, `injectors`, `monitor` and `status_poller`. To read another stream from
-    the hosts, it extends `stream_logs`, `on_lines`, `drain_host` and `await_boot`. For servers that somebody else runs,
-    it can also change `on_event`, `clean_up`, `run_heal_command` and `report_leftovers`.
+    A plug-in's subclass works with `cluster`, `injectors`, `monitor` and `status_poller`. For servers that somebody
+    else runs, it can change `on_lines`, `on_event`, `clean_up`, `run_heal_command` and `report_leftovers`.
     """
 
     cleanup_advice = (
@@ -169,11 +171,6 @@ class Deployment:
             lambda host, *target: cluster.remotes[host].forward(*target),
             monitor,
         )
-
-    @property
-    def log_period_s(self) -> float:
-        """The seconds between two reads of a server's log."""
-        return log_period_s(self._detect_s)
 
     def __enter__(self) -> Deployment:
         try:
@@ -342,8 +339,12 @@ class Deployment:
 
     def stream_logs(self) -> None:
         """Tells the injectors to start streaming the logs of servers and services."""
-        for host in self.installation.servers:
-            self.injectors[host].tail(EVENTS, self.intake.log_path(host), period_s=self.log_period_s)
+        # Even a short overlap of two contenders is a violation, so their runs need the most exact times.
+        period_s = READ_PERIOD_S if self.monitor.contenders else log_period_s(self._detect_s)
+        for host, server in self.installation.servers.items():
+            self.injectors[host].tail(EVENTS, self.intake.log_path(host), period_s=period_s)
+            if server.heartbeat:
+                self.injectors[host].tail(HEARTBEATS, f"{self.installation.directory}/{server.heartbeat.path}")
         for host in self.cluster.services:
             path = self.installation.specs[host].parser().path
             self.injectors[host].tail(
@@ -406,12 +407,14 @@ class Deployment:
 
     def catch_up(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
         """Fetches all pending lines while the servers keep running, and returns line counts like `Intake.drain`."""
-        failed = self.cluster.on_each_host(lambda host: self.drain_host(host, deadline_s), raises=False)
+        failed = self.cluster.on_each_host(lambda host: self._drain_host(host, deadline_s), raises=False)
         received = {host: self.intake.received(host) for host in self.installation.servers}
         return {host: {"sent": None if host in failed else n, "received": n} for host, n in received.items()}
 
-    def drain_host(self, host: str, deadline_s: float) -> None:
+    def _drain_host(self, host: str, deadline_s: float) -> None:
         """Waits until the host has sent the pending lines of all its streams. Raises HostError."""
+        if heartbeat := self.installation.specs[host].heartbeat:
+            self.installation.folders[host].run(_FLUSH.format(path=shlex.quote(heartbeat.flush_path)))
         self.injectors[host].request("drain", deadline_s).expect()
 
     def stop_servers(self, deadline_s: float) -> None:
@@ -443,7 +446,7 @@ class Deployment:
 
     def _reboot(self, host: str, log_tails: str) -> None:
         """Waits for a host to boot after a power cut, and restarts its injector and server. Raises HostError."""
-        offsets = self.await_boot(host, log_tails)
+        offsets = self._await_boot(host, log_tails)
         self.installation.reinstall(host)
         self.injectors.restart(host, offsets)
         self.faults.start_latency(reboots.DEADLINE_S, [host])
@@ -454,15 +457,21 @@ class Deployment:
             "start", reboots.DEADLINE_S, server=self._start_definition(host), booted=True
         ).expect()
 
-    def await_boot(self, host: str, log_tails: str) -> dict[str, tuple[int, int]]:
+    def _await_boot(self, host: str, log_tails: str) -> dict[str, tuple[int, int]]:
         """Waits for a host to boot, and returns the position at which each of its streams continues."""
         folder, path = self.installation.folders[host], self.intake.log_path(host)
-        return {EVENTS: reboots.await_boot(self.cluster.remotes[host], folder, path, log_tails)}
+        offsets = {EVENTS: reboots.await_boot(self.cluster.remotes[host], folder, path, log_tails)}
+        if heartbeat := self.installation.servers[host].heartbeat:
+            folder.run(f'rm -f "$1"/{shlex.quote(heartbeat.path)}')
+            offsets[HEARTBEATS] = (0, 0)
+        return offsets
 
     def on_lines(self, host: str, stream: str, lines: list[Line]) -> None:
-        """Routes new lines from a host by their stream: to the DCS leader tracker, or the intake."""
+        """Routes new lines from a host by their stream: to the DCS leader tracker, the monitor, or the intake."""
         if stream == SERVICE_LOG:
             self._on_service_lines(host, lines)
+        elif stream == HEARTBEATS:
+            self.monitor.on_heartbeat(host)
         else:
             self.intake.on_lines(host, [masking.masked(line) if isinstance(line, str) else line for line in lines])
 
@@ -513,4 +522,5 @@ class Deployment:
             injector.send(injector.prepare(Request(do="retry")))
 
 
+_FLUSH = 'f="$1"/{path}; : > "$f"; for _ in $(seq 500); do test -e "$f" || exit 0; sleep 0.02; done; exit 1'
 _HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'

@@ -26,7 +26,6 @@ from onethrone.harness.runs import consent
 from onethrone.harness.runs.activity import check_activities
 from onethrone.harness.runs.cluster import ConnectedHosts, open_machines, spec_with_services
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.elections import rules_of
 from onethrone.harness.runs.servers.dns_names import nodes_of
 from onethrone.harness.systems.interface import Ensemble, Node, System
 from onethrone.harness.util.terminal.progress import Progress
@@ -102,8 +101,8 @@ class Platform:
 
     def deploy(self, placed: PlacedSystem, run: RunOp, monitor: ClusterMonitor) -> Deployment:
         """Returns the object that controls the servers and injectors. Nothing starts until it is entered."""
-        create = rules_of(placed.system).deployment_class()
-        return create(self.plan, placed.cluster, placed.system, placed.directory, run, monitor, placed.ensemble.joined)
+        joined = placed.ensemble.joined
+        return Deployment(self.plan, placed.cluster, placed.system, placed.directory, run, monitor, joined)
 
     def repair_advice(self, *, keep: bool) -> str | None:
         """Returns a sentence on how to fix faults that could not be undone, or None if the hosts are gone anyway."""

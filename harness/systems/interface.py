@@ -633,6 +633,20 @@ class Startup:
     noun: str = "service"
 
 
+@dataclass(frozen=True)
+class Heartbeat:
+    """How the controller sees that a process is still working, if its log records only some of that work.
+
+    Attributes:
+        path: A file that grows by one line several times a second while the process works. It is relative to
+            `Node.directory`.
+        flush_path: A file that the controller creates to make the host log the latest work. The host then deletes it.
+    """
+
+    path: str
+    flush_path: str
+
+
 @dataclass(frozen=True, kw_only=True)
 class ServerSpec:
     """How to run the server on one host. Paths are relative to `Node.directory`, and commands run on that host.
@@ -694,6 +708,7 @@ class ServerSpec:
         startup: What the server waits for before it starts, and its restart policy.
         version_checks: The `OldestRelease` entries whose `command` must run on the host, because the installed version
             is not known in advance. If it is too old, the run is refused before any server starts.
+        heartbeat: A second file to follow, for the monitor of a plug-in's kind of election.
         parts: What plug-ins need to know about this server. The harness does not look inside.
     """
 
@@ -728,6 +743,7 @@ class ServerSpec:
     aliases: Sequence[str] = ()
     startup: Startup = field(default_factory=Startup)
     version_checks: Sequence[OldestRelease] = ()
+    heartbeat: Heartbeat | None = None
     parts: Parts = NO_PARTS
 
     @property

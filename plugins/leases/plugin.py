@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -231,10 +230,10 @@ def _campaign_planning() -> CampaignPlanning:
     return LeaseCampaigns()
 
 
-def _system_part(name: str) -> object:
-    from onethrone.plugins.leases.systems import parts
+def _candidate_traits() -> object:
+    from onethrone.plugins.leases.systems.parts import CandidateTraits
 
-    return getattr(parts, name)
+    return CandidateTraits
 
 
 PLUGIN = Plugin(
@@ -245,7 +244,7 @@ PLUGIN = Plugin(
     extends=("bisect", "dask", "failover_times", "known_bugs"),
     campaigns=(Campaigning(planning=_campaign_planning, series=_series_rules, counting=_campaign_counting),),
     offers=(
-        *(Offer("onethrone.systems", name, partial(_system_part, name)) for name in ("CandidateTraits", "Heartbeat")),
+        Offer("onethrone.systems", "CandidateTraits", _candidate_traits),
         Offer("onethrone list", "stores", _store_list),
         Offer("known_bugs", "leases", _known_bugs),
         Offer("onethrone system", "leases", _file_kind),

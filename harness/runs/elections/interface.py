@@ -24,7 +24,6 @@ from onethrone.checker.live.watch import Watch
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
@@ -109,12 +108,6 @@ class ElectionRules(Protocol):
         self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress
     ) -> ClusterMonitor:
         """Returns the monitor that tracks who leads on `hosts`, which include the `spares`."""
-
-    def create_status(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> ClusterStatus:
-        """Returns the object that answers a live cluster's questions from the monitor of `create_monitor`."""
-
-    def deployment_class(self) -> type[Deployment]:
-        """Returns the class that controls the processes on the hosts, if Onethrone starts them."""
 
     def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """Starts the contenders, if there are any, and returns when one of them leads.

@@ -11,7 +11,6 @@ from onethrone.checker.live.watch import ConvergenceWatch, longest_clock_ns
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
@@ -47,14 +46,6 @@ class ServerRules:
     ) -> ClusterMonitor:
         """Returns the monitor that tracks who leads on `hosts`, which include the `spares`."""
         return ClusterMonitor(recorder, hosts, run.learners, progress, self._profile.words.epoch, spares=spares)
-
-    def create_status(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> ClusterStatus:
-        """Returns the object that answers a live cluster's questions from the monitor of `create_monitor`."""
-        return ClusterStatus(monitor, hosts)
-
-    def deployment_class(self) -> type[Deployment]:
-        """Returns the class that controls the processes on the hosts, if Onethrone starts them."""
-        return Deployment
 
     def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """Does nothing, because only the servers compete."""

@@ -18,6 +18,7 @@ from onethrone.checker.history import OpType
 from onethrone.harness import HarnessError, UsageError, WaitTimeout
 from onethrone.harness.plan.checks import has_changing_members
 from onethrone.harness.plan.schema import hosts_of_services
+from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import run
 from onethrone.harness.runs.checking import write_verdict
@@ -43,7 +44,7 @@ class LiveSession:
         self._nemesis = nemesis
         self._workload = workload
         self._endpoints = endpoints
-        self._status = context.rules.create_status(context.monitor, context.host_names)
+        self._status = ClusterStatus(context.monitor, context.host_names)
         self._begun: dict[int, Future[str | None]] = {}
         """For each number that the test gave a request, a future of the fault's ID (None for random faults)."""
         self._random_faults_number: int | None = None

@@ -52,6 +52,14 @@ class CandidateView(ClusterView, frozen=True):
         return self.holder
 
     @property
+    def standbys(self) -> tuple[str, ...]:
+        return self.waiting
+
+    @property
+    def contender_roles(self) -> dict[str, str]:
+        return {host: WORKING if host in self.working else WAITING for host in self.candidates}
+
+    @property
     def groups(self) -> dict[str, set[str]]:
         servers, candidates = set(self.servers), set(self.candidates)
         return {

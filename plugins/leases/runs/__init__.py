@@ -2,5 +2,5 @@
 
 activity, rules                           what the core calls; start here
 run_op, first_work                        describe the lease in the history, and wait for its first holder
-deployment, monitor, working_candidates   track who is working as leader now
+monitor, working_candidates               track who is working as leader now
 """

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 
-from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.results.timeline.leaders import Leaders, Leadership
+from onethrone.harness.results.timeline.leaders import Leadership
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.targets import ClusterView
@@ -43,7 +42,7 @@ class LeaseMonitor(ClusterMonitor):
         assert isinstance(monitor, LeaseMonitor)
         return monitor
 
-    def saw_work(self, host: str) -> None:
+    def on_heartbeat(self, host: str) -> None:
         """Notes that work reports from this candidate have just arrived, whether or not they are recorded."""
         with self.lock:
             if self.processes.has_exited(host) and not self._probed:  # its last lines arrived after its exit
@@ -126,23 +125,3 @@ class LeaseMonitor(ClusterMonitor):
         if server in self.contenders and is_running:
             return "is working as leader" if server in self.working() else "is running but not working as leader"
         return super().describe_server(server)
-
-
-class LeaseStatus(ClusterStatus):
-    """A live cluster's status, in which the leader is the candidate that most recently began to work as leader."""
-
-    monitor: LeaseMonitor
-
-    def followers(self, leader: str, group: str | None = None) -> list[str]:
-        """Returns the waiting candidates."""
-        waiting = self.monitor.view().waiting
-        return [host for host in self.hosts if host in waiting and host != leader]
-
-    def leaders_of(self, leaders: Leaders, group: str | None) -> tuple[str | None, list[str | None]]:
-        holder = self.monitor.view().holder
-        return holder, [holder]
-
-    def reported_role(self, host: str, group: str | None) -> tuple[str, int | None]:
-        if host in self.monitor.contenders:
-            return ("working" if host in self.monitor.working() else "waiting"), None
-        return super().reported_role(host, group)

@@ -11,7 +11,6 @@ from onethrone.checker.live.watch import PAST_DEADLINE, longest_clock_ns
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import check
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
@@ -20,9 +19,8 @@ from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
-from onethrone.plugins.leases.runs.deployment import LeaseDeployment
 from onethrone.plugins.leases.runs.first_work import await_first_work
-from onethrone.plugins.leases.runs.monitor import LeaseMonitor, LeaseStatus
+from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 from onethrone.plugins.leases.runs.run_op import with_lease
 from onethrone.plugins.leases.systems.parts import candidates_of
 from onethrone.systems import Ensemble, System
@@ -59,14 +57,6 @@ class LeaseRules:
         return LeaseMonitor(
             recorder, hosts, run.learners, progress, word, candidates=candidates, lease=self._lease, spares=spares
         )
-
-    def create_status(self, monitor: ClusterMonitor, hosts: Sequence[str]) -> ClusterStatus:
-        """Returns the object that answers a live cluster's questions from the monitor of `create_monitor`."""
-        return LeaseStatus(LeaseMonitor.of(monitor), hosts)
-
-    def deployment_class(self) -> type[Deployment]:
-        """Returns the class that controls the processes on the hosts, if Onethrone starts them."""
-        return LeaseDeployment
 
     def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """Starts all candidates, and waits until one works as leader. Raises NoWorkReported and HostError."""

@@ -11,14 +11,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from onethrone.extension import Parts
 from onethrone.nemesis.injector.deadlines import DEFAULT_STOP_S
 from onethrone.plugins.images.containers import Container
 from onethrone.plugins.leases.systems import candidate_on_host, work_reports, work_reports_on_host
-from onethrone.plugins.leases.systems.parts import Heartbeat
 from onethrone.plugins.system_files import commands_on_host, images
 from onethrone.plugins.system_files.log import LOG
-from onethrone.systems import Command, Node, ServerSpec
+from onethrone.systems import Command, Heartbeat, Node, ServerSpec
 
 CONFIGURATION = "commands.json"
 _PROGRAMS = (candidate_on_host, work_reports_on_host, commands_on_host)
@@ -89,7 +87,7 @@ def server(spec: CandidateSpec, node: Node) -> ServerSpec:
         user="" if spec.container else spec.user,
         unsupported_faults={"isolate-clients": _NO_CLIENTS},
         unwrap=work_reports.unwrap,
-        parts=Parts(Heartbeat(candidate_on_host.HEARTBEATS, candidate_on_host.FLUSH)),
+        heartbeat=Heartbeat(candidate_on_host.HEARTBEATS, candidate_on_host.FLUSH),
     )
 
 

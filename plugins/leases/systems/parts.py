@@ -1,4 +1,4 @@
-"""What a lease test adds to a system's `Profile` and to a candidate's `ServerSpec`."""
+"""What a lease test adds to a system's `Profile`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from onethrone.harness.systems import registry
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
-from onethrone.systems import Profile, ServerSpec
+from onethrone.systems import Profile
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,21 +42,6 @@ class LeaseProfile:
     traits: CandidateTraits = field(default_factory=CandidateTraits)
 
 
-@dataclass(frozen=True)
-class Heartbeat:
-    """How the controller sees that a candidate is still working as leader. Its log records only some `ACT` lines.
-
-    Attributes:
-        path: A file that grows by one line several times a second while the candidate works as leader. It is relative
-            to `Node.directory`.
-        flush_path: A file that the controller creates to make the host log the latest `ACT` line. The host then deletes
-            the file.
-    """
-
-    path: str
-    flush_path: str
-
-
 def is_lease(name: str) -> bool:
     """Returns True if this is the path of a system file for a lease-based election. The file is not validated."""
     return "leases" in registry.plugins_of(name)
@@ -89,8 +74,3 @@ def lease_time_s(profile: Profile) -> float:
     """Returns the lease duration, which is the unit of time for its schedules, or 0 if there is no lease."""
     terms = terms_of(profile)
     return terms.duration_s if terms else 0.0
-
-
-def heartbeat_of(spec: ServerSpec) -> Heartbeat | None:
-    """Returns how a candidate shows that it is still working as leader, or None for any other process."""
-    return spec.parts.get(Heartbeat)

@@ -13,6 +13,7 @@ import pytest
 
 from onethrone.checker.history import Op
 from onethrone.harness import Text
+from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.elections.interface import RunWatch
 from onethrone.harness.util.terminal.progress import Progress
@@ -73,7 +74,7 @@ class World(Recorder):
             self.tick += 1
             for host, (since_s, until_s) in self.work_spans.items():
                 if self.tick % 2 == 0 and since_s <= self.tick / 10 <= until_s:
-                    self.monitor.saw_work(host)
+                    self.monitor.on_heartbeat(host)
 
     def start(self, fault_type: str, targets: str) -> None:
         fault = FaultSpec("f1", fault_type, 0, 1, targets, "isolate" if fault_type in ("partition", "refuse") else "")
@@ -139,13 +140,13 @@ def test_a_partition_is_held_until_a_slow_leader_has_worked_twice_beside_its_riv
     old_reports_s = [2.5 * number for number in range(1, 12)]
     for at_s in old_reports_s[:5]:
         world.until(at_s)
-        world.monitor.saw_work("a")
+        world.monitor.on_heartbeat("a")
     world.start("partition", "working")
     world.work_spans = {"b": (15.2, FOREVER)}
     for at_s in old_reports_s[5:8]:  # only the work report at 20 s is certainly later than the rival's first
         world.until(at_s)
         assert not world.watch.outcome()
-        world.monitor.saw_work("a")
+        world.monitor.on_heartbeat("a")
     assert world.wait() == ("bound", 23)
 
 
@@ -181,7 +182,7 @@ def test_quick_turns_that_are_announced_are_no_overlap(world: World, healed: boo
         assert world.tick < 100
         world.until(world.tick / 10 + 0.2)
         world.report(host := "ac"[world.tick // 2 % 2], "lead")
-        world.monitor.saw_work(host)
+        world.monitor.on_heartbeat(host)
     assert (outcome, world.tick / 10) == ("converged", end_s)
     assert not any("both working as leader" in line for line in world.progress.lines)
 
@@ -265,13 +266,16 @@ def test_the_progress_says_who_works(world: World) -> None:
     world.work_spans = {"a": (0, 3), "b": (1, FOREVER)}
     world.until(2)
     assert world.monitor.view().working == ("b", "a")
+    status = ClusterStatus(world.monitor, HOSTS)
+    assert (status.leader(), status.followers("b")) == ("b", ["c"])
+    assert status.describe() == "s leader (epoch 1), a working, b working, c waiting"
     assert (
         world.monitor.describe(HOSTS)
         == "s is the leader, a is working as leader, b is working as leader, c is running but not working as leader"
     )
     world.until(3)
     world.report("a", "stopped", how="exit", code=1)
-    world.monitor.saw_work("a")  # a line that came late
+    world.monitor.on_heartbeat("a")  # a line that came late
     world.until(4)
     assert world.progress.lines == [
         "s is serving as the lock service", "a is working as leader", "b is working as leader",
@@ -306,7 +310,7 @@ def test_a_slow_candidate_works_between_its_lines(world: World) -> None:
     world.work_spans = {}
     for at_s in (2, 7, 12, 17):
         world.until(at_s)
-        world.monitor.saw_work("b")
+        world.monitor.on_heartbeat("b")
     world.until(22)
     assert world.monitor.working() == ("b",)
     world.until(33)
