@@ -88,7 +88,6 @@ class _LeaseScheduleRules(ScheduleRules):
             return (
                 FAULT_TYPES[fault_type].works_with(capabilities[host])
                 and fault_type not in system.server(host).unsupported_faults
-                and fault_type not in usual.unsupported
             )
 
         def fault_types_of(role: Collection[str], defaults: list[str]) -> list[str]:
@@ -97,7 +96,7 @@ class _LeaseScheduleRules(ScheduleRules):
             for fault_type in asked_for or [name for name in dict.fromkeys(defaults + added) if name in usual.random]:
                 # A network fault affects links between the hosts of both roles.
                 hosts = capabilities if FAULT_TYPES[fault_type].shaped else role
-                if all(can_do(host, fault_type) for host in hosts):
+                if fault_type not in usual.unsupported and all(can_do(host, fault_type) for host in hosts):
                     supported.append(fault_type)
             return supported
 
