@@ -115,6 +115,7 @@ def test_a_failure_names_keywords_for_python_and_leaves_a_quotation_alone(tmp_pa
     assert outcome.spelled_failure(as_keyword) == "n1: it failed\n  output: unknown flag --name\n  Add keep=True"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(("system", "length_s"), [("onethrone", 120), ("etcd", 120), ("nats", 300), ("zookeeper", 480)])
 def test_without_a_time_limit_the_system_chooses_the_length(

@@ -24,19 +24,17 @@ def _in_an_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.needs_plugins
 def test_a_plan_without_a_seed_gets_a_new_one_that_its_saved_copy_keeps() -> None:
     Path("plan.toml").write_text(LAB)
-    first, second = planned(plan="plan.toml"), planned(plan="plan.toml")
+    first, second = planned(system="onethrone", plan="plan.toml"), planned(system="onethrone", plan="plan.toml")
     assert first.seed != second.seed
     save(first, Path("saved.toml"))
-    assert planned(plan="saved.toml").seed == first.seed
+    assert planned(system="onethrone", plan="saved.toml").seed == first.seed
 
 
-@pytest.mark.needs_plugins
 def test_a_plan_and_the_same_options_have_the_same_defaults() -> None:
     Path("plan.toml").write_text(f"seed = 0\n{LAB}")
-    assert planned(plan="plan.toml") == planned(system="onethrone", hosts="lab:3", seed=0)
+    assert planned(system="onethrone", plan="plan.toml") == planned(system="onethrone", hosts="lab:3", seed=0)
 
 
 def test_seed_0_overrides_the_plan_for_a_schedule_from_python() -> None:

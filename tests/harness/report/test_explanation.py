@@ -129,6 +129,7 @@ def test_no_fault_and_no_change_of_role_is_omitted(seed: int) -> None:
             assert all(part.text in line.text for part in line.parts)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("path", sorted(RECORDED.iterdir()), ids=lambda path: path.name)
 def test_each_real_finding_lists_the_faults_that_the_checker_saw(path: Path) -> None:

@@ -104,8 +104,10 @@ def test_the_chart_and_the_explanation_agree_on_the_longest_outage(tmp_path: Pat
     "name",
     [
         "real-run-with-stalls",
-        "lease-failover-timeout",
-        "a-holder-that-began-again-is-told-apart-and-its-silences-do-not-count",
+        pytest.param("lease-failover-timeout", marks=pytest.mark.needs_plugins),
+        pytest.param(
+            "a-holder-that-began-again-is-told-apart-and-its-silences-do-not-count", marks=pytest.mark.needs_plugins
+        ),
         "both-headline-guarantees-unenforced-and-violated",
         "the-explanation-of-a-simulated-gray-outage-names-its-fault",
     ],

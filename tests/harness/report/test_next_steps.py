@@ -52,6 +52,7 @@ def commands_of(folder: Path) -> list[str]:
     return [step.command.replace(str(resolve(folder)), "RUN").removeprefix("onethrone ") for step in steps]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "title", "fixed_in"),
@@ -190,6 +191,7 @@ def run_with_a_put(folder: Path, workload: str = "", groups: int = 0) -> str:
     return str(make_briefing(folder, verdict))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_no_command_is_offered_to_repeat_the_operations_of_a_test(tmp_path: Path) -> None:
     assert "onethrone shrink" in run_with_a_put(tmp_path, workload="checks.py:Puts")

@@ -173,6 +173,7 @@ def check_writes(run: Planted, text: str) -> None:
         assert not stated(text, "(?i)no (?:acknowledged )?write was lost")
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 # Each example renders a report, so shrinking would take minutes.
 @settings(max_examples=settings().max_examples // 2, phases=[Phase.explicit, Phase.generate])

@@ -22,6 +22,7 @@ from tests.journeys.command import onethrone
 APPLICATION = "--system redis-sentinel --hosts lab:3 --application 'sleep 1000'"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.parametrize(

@@ -17,10 +17,11 @@ from tests.support.lab_runs import assert_passed_unless_starved, faults, latest_
 from tests.support.outputs import command
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.needs_plugins
+
 TOY = ROOT / "tests/toys/primary.toml"
 
 
-@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "problem"),
@@ -41,7 +42,6 @@ def test_what_no_service_can_have_is_refused(
     assert (code, problem in errors) == (254, True), errors
 
 
-@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "problem"),
@@ -64,7 +64,6 @@ def test_a_store_has_a_leader_and_sentinels_have_none(
     assert (code, problem in errors) == (254 if problem else 0, True), errors
 
 
-@pytest.mark.needs_plugins
 def test_the_stores_leader_is_the_last_one_to_log_that_it_leads() -> None:
     store, view = (
         StoreLeader(["e1", "e2"]),
@@ -109,7 +108,6 @@ fault = [
 """
 
 
-@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.compose
 def test_faults_reach_process_1_and_services_that_have_a_restart_policy(tmp_path: Path) -> None:

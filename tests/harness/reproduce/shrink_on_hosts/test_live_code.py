@@ -26,6 +26,8 @@ from onethrone.harness.util.filesystem import saved_copies
 from tests.support.paths import HISTORIES, TESTS
 from tests.support.shrunk_tests import measured
 
+pytestmark = pytest.mark.needs_plugins
+
 SCHEDULE = written_schedule.complete([{"type": "kill", "targets": "n2", "for_s": 1.0}], servers=3, seed=7)
 PATTERNS = "patterns = {leads = 'leads', follows = 'follows', no_leader = 'looks'}\n"
 FILES = {
@@ -130,7 +132,6 @@ def test_it_runs_the_code_of_the_clone_that_it_is_in(project: Path, tmp_path: Pa
             code_of(folder)
 
 
-@pytest.mark.needs_plugins
 def test_a_fix_may_add_a_module_to_a_candidate() -> None:
     test = shrunk(failed(CANDIDATE))
     Path("app.py").write_text("import locks")
@@ -138,13 +139,11 @@ def test_a_fix_may_add_a_module_to_a_candidate() -> None:
     assert "the-fix" in code_of(test)
 
 
-@pytest.mark.needs_plugins
 def test_a_plug_in_is_imported_from_the_project(project: Path) -> None:
     Path("shop_plug_in.py").write_text((TESTS / "toys/claimant.py").read_text().replace("claimant_server.py", "app.py"))
     assert code_of(shrunk(failed({"system": "shop_plug_in:Claimant"}))).startswith(f"{project} ")
 
 
-@pytest.mark.needs_plugins
 def test_a_run_that_moved_with_its_project_finds_the_code_there(project: Path, tmp_path: Path) -> None:
     run = failed(CANDIDATE)
     fix(clone := shutil.copytree(project, tmp_path / "clone"))
@@ -166,7 +165,6 @@ def test_the_test_in_a_pack_runs_its_copy_and_says_so(project: Path, options: An
         assert "the-bug" in code_of(packed_run.unpack(packed_run.pack(Path("small/runs/1/now"))) / "test")
 
 
-@pytest.mark.needs_plugins
 def test_a_sender_cannot_point_a_test_at_your_files(project: Path) -> None:
     with pytest.MonkeyPatch.context() as sender:
         sender.setenv("ONETHRONE_SESSION_KEY", "the sender's")

@@ -19,6 +19,8 @@ from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import HISTORIES, TESTS
 from tests.support.shrunk_tests import measured
 
+pytestmark = pytest.mark.needs_plugins
+
 GOOD, BAD = HISTORIES / "good-deadlines-set-by-the-run.jsonl", HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
 STALE_VOTER = schedules.load(TESTS / "findings" / "stale-voter.json")
 HOSTILE = '"""\nraise SystemExit\r{1/0}\\N \x00\u2028\U0001f600\\'
@@ -51,7 +53,6 @@ def essence(plan: Plan) -> Plan:
     return plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=""), system=Path(plan.system).name)
 
 
-@pytest.mark.needs_plugins
 @pytest.mark.parametrize(
     "options",
     [
@@ -67,7 +68,6 @@ def test_it_asks_for_the_run_that_failed(tmp_path: Path, options: dict[str, Any]
     assert (essence(again), schedule) == (essence(plan), STALE_VOTER)
 
 
-@pytest.mark.needs_plugins
 @pytest.mark.parametrize("name", ["forgets-term", "p4394", "nats-votes", "kazoo-busy", "tooz-expired"])
 def test_its_faults_are_those_of_the_schedule(tmp_path: Path, name: str) -> None:
     schedule = schedules.load(TESTS / "findings" / f"{name}.json")
@@ -75,14 +75,12 @@ def test_its_faults_are_those_of_the_schedule(tmp_path: Path, name: str) -> None
     assert again == msgspec.structs.replace(schedule, waited_s={})
 
 
-@pytest.mark.needs_plugins
 def test_another_release_keeps_the_settings(tmp_path: Path) -> None:
     module = written(tmp_path, plan_for({"system": "pysyncobj@0.3.14/leader_fallback_s=3"})[0])
     settings = msgspec.to_builtins(asked_for(module, system="pysyncobj@0.3.17")[0].system_settings)
     assert (settings["version"], settings["leader_fallback_s"]) == ("0.3.17", 3)
 
 
-@pytest.mark.needs_plugins
 def test_it_carries_no_consent(tmp_path: Path) -> None:
     plan, _ = plan_for({"system": "etcd", "hosts": "a,b,c", "max_down": 2, "allow_host_clock": True})
     plan = plan.replace(hosts=msgspec.structs.replace(plan.hosts, allowed=("a", "b", "c")))
@@ -90,7 +88,6 @@ def test_it_carries_no_consent(tmp_path: Path) -> None:
     assert (hosts.names, hosts.allowed, hosts.allow_host_clock) == (("a", "b", "c"), (), False)
 
 
-@pytest.mark.needs_plugins
 def test_no_text_of_a_run_becomes_code(tmp_path: Path) -> None:
     plan, _ = plan_for({"system": "pysyncobj@0.3.14"})
     assert plan.system_settings

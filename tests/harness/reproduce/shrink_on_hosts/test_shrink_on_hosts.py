@@ -110,6 +110,7 @@ def test_a_schedule_is_shrunk_to_the_fault_that_violates_the_guarantee(
     assert "\nRUNS = 3\n" in (tmp_path / "small" / "test" / "test_etcd_unique_leader.py").read_text()
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_failure_that_comes_every_second_time_needs_two_tries(shrink: Callable[..., ShrunkOnHosts]) -> None:
     hosts = Hosts({"f3"}, lambda run: run % 2 == 0)
@@ -124,6 +125,7 @@ def test_a_failure_that_does_not_come_again_is_no_beginning(shrink: Callable[...
         shrink(Hosts({"none of them"}))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_search_that_continues_in_its_folder_makes_no_run_twice(shrink: Callable[..., ShrunkOnHosts]) -> None:
     first = Hosts({"f2"})
@@ -134,6 +136,7 @@ def test_a_search_that_continues_in_its_folder_makes_no_run_twice(shrink: Callab
     assert first.runs > 4
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("budget", [{"budget_s": 3.5}, {"runs_max": 4}])
 def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHosts], budget: dict[str, Any]) -> None:
@@ -143,6 +146,7 @@ def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHost
     assert result.case_runs == 3, "it saves runs for a rate"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_search_that_was_interrupted_in_its_first_run_continues(shrink: Callable[..., ShrunkOnHosts]) -> None:
     class Interrupted(Hosts):
@@ -173,6 +177,7 @@ def test_a_folder_of_something_else_is_refused(shrink: Callable[..., ShrunkOnHos
         shrink(Hosts({"f2"}))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_schedule_must_fail_k_of_n_runs_and_gets_none_once_that_is_decided(
     shrink: Callable[..., ShrunkOnHosts],
@@ -183,6 +188,7 @@ def test_a_schedule_must_fail_k_of_n_runs_and_gets_none_once_that_is_decided(
     assert shrink(hosts, tries=4, failures=2).faults == 1
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_the_suspects_come_before_the_whole_schedule(shrink: Callable[..., ShrunkOnHosts], tmp_path: Path) -> None:
     suspects = Suspects(frozenset({"f1", "f2", "f3"}), (frozenset({"f1"}), frozenset({"f2"}), frozenset({"f3"})))
@@ -193,12 +199,14 @@ def test_the_suspects_come_before_the_whole_schedule(shrink: Callable[..., Shrun
     assert (finished.case_failures, finished.case_runs, finished.whole) == (3, 3, True)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_wrong_suspects_cost_runs_but_not_the_result(shrink: Callable[..., ShrunkOnHosts]) -> None:
     result = shrink(Hosts({"f4"}), suspects=Suspects(frozenset({"f1", "f2"}), (frozenset({"f1"}),)))
     assert (result.faults, result.reproduced, result.reruns) == (1, 1, 3)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(("before", "faults"), [(frozenset({"f1"}), 1), (frozenset(), 0)])
 def test_a_run_has_no_faults_only_if_the_violation_came_before_any(
@@ -209,6 +217,7 @@ def test_a_run_has_no_faults_only_if_the_violation_came_before_any(
     assert min(len(schedule.faults) for schedule in hosts.schedules) == faults
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(("every", "servers"), [(1, 3), (2, 5)])
 def test_fewer_servers_are_kept_unless_they_fail_less_often(
@@ -224,6 +233,7 @@ def test_fewer_servers_are_kept_unless_they_fail_less_often(
     assert load(tmp_path / "small" / "plan.toml").hosts.make == f"lab:{servers}"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_the_smallest_case_of_every_violated_guarantee_is_kept_and_confirmed(
     shrink: Callable[..., ShrunkOnHosts], tmp_path: Path
@@ -245,6 +255,7 @@ def test_the_smallest_case_of_every_violated_guarantee_is_kept_and_confirmed(
         assert shrink_file.tests_of(Path(case.run)) == [Path(case.test).parent]
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_tries_and_candidates_go_side_by_side(shrink: Callable[..., ShrunkOnHosts]) -> None:
     hosts = Hosts({"f1", "f4"})
@@ -252,6 +263,7 @@ def test_tries_and_candidates_go_side_by_side(shrink: Callable[..., ShrunkOnHost
     assert (result.faults, result.case_failures, result.whole, max(hosts.at_once)) == (2, 3, True, 3)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(("starved_runs", "faults", "whole"), [(2, 1, True), (100, 2, False)])
 def test_a_starved_run_does_not_show_that_a_case_passes(
@@ -266,6 +278,7 @@ def test_a_starved_run_does_not_show_that_a_case_passes(
     assert (result.faults, result.case_failures, result.case_runs, result.whole) == (faults, 3, 3, whole)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 def test_a_lesser_guarantee_is_kept_violated_if_the_worst_does_not_come_back(
     shrink: Callable[..., ShrunkOnHosts],

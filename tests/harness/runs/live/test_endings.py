@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.timeout(900)]
 DEADLINE_S = 240
 
 
+@pytest.mark.needs_plugins
 def test_a_check_sees_the_work_reports_that_a_host_holds_back_and_a_dead_controller_is_an_error(tmp_path: Path) -> None:
     def count_work_reports() -> int:
         return sum(op.f == "act" for op in cluster.check().ops())

@@ -74,6 +74,7 @@ def release_of(cluster: onethrone.Cluster, host: str) -> str:
     return ""
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.timeout(900)
@@ -86,6 +87,7 @@ def test_isolating_clients_reaches_endpoints_and_spares_polls(live: onethrone.Cl
     assert release_of(live, "n1") == "release 1"
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.slow
 @pytest.mark.timeout(900)
