@@ -129,6 +129,7 @@ def test_a_system_whose_program_is_missing_is_refused_before_it_starts(tmp_path:
     assert not list(tmp_path.glob("results/**/campaign.jsonl"))
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.long_journey
 @pytest.mark.timeout(900)
 def test_a_failure_of_a_real_system_is_shrunk_on_hosts_across_a_kill(tmp_path: Path) -> None:

@@ -56,6 +56,7 @@ def hostile(kind: str, path: Path) -> Path:
     return path
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipe", "device", "folder", "large"])
 @pytest.mark.parametrize(

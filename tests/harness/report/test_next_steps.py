@@ -77,6 +77,7 @@ def test_a_known_bug_is_recognized_with_its_fix(name: str, title: str, fixed_in:
     assert finding.fixed_in == fixed_in
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "edit"),
@@ -103,6 +104,7 @@ def test_a_lost_lease_is_put_down_only_to_a_hang_of_an_old_etcd(edit: tuple[str,
     assert finding_of(run_folder(tmp_path, "hung-sync", edit)) is None
 
 
+@pytest.mark.needs_plugins
 def test_a_wait_after_a_short_partition_is_not_put_down_to_tcp(tmp_path: Path) -> None:
     folder = run_folder(tmp_path, "backoff")
     timeline = Timeline.of(read(folder))
@@ -123,6 +125,7 @@ def test_a_failure_is_tried_with_the_fix_and_shrunk_for_its_worst_impact(tmp_pat
     ]
 
 
+@pytest.mark.needs_plugins
 def test_a_shrunk_case_is_not_shrunk_again_and_a_system_without_releases_is_not_bisected(tmp_path: Path) -> None:
     folder = run_folder(tmp_path / "runs" / "zookeeper", "stale-zxid")
     assert commands_of(folder)[0] == "shrink RUN"

@@ -38,6 +38,7 @@ def text_of(schedule: Schedule) -> str:
     return "; ".join(f"{fault.type.removesuffix('-member')} {fault.targets}" for fault in schedule.faults)
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "error"),
