@@ -94,7 +94,10 @@ def standalone_plugins() -> set[str]:
     dependent = {plugin for plugin, named in declared if not isinstance(named, Standalone)}
     found: set[str] = set()
     for plugin, _ in declared:
-        if plugin not in dependent and unless_broken(partial(fault_types_of, {*found, plugin})):
+        if plugin in dependent:
+            continue
+        loaded = unless_broken(partial(fault_types_of, {*found, plugin}))
+        if loaded is not None:
             found.add(plugin)
     return found
 

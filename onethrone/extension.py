@@ -16,15 +16,14 @@ changes nothing. This module imports nothing else from Onethrone, which lets the
 from __future__ import annotations
 
 import importlib.util
-import os
-import pkgutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
-from importlib.machinery import PathFinder
-from typing import Generic, NamedTuple, NoReturn, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Generic, NoReturn, TypeAlias, TypeVar, cast
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoint
 
 __all__ = [
     "NO_PARTS",
@@ -322,54 +321,19 @@ def _discover() -> tuple[dict[str, Declaration], dict[str, str]]:
     return usable, problems
 
 
-class _Entry(NamedTuple):
-    name: str
-    value: str
+def _entry_points() -> Iterable[EntryPoint]:
+    from importlib.metadata import entry_points  # slow to import, and checking a plain history does not need it
+
+    return entry_points(group=GROUP)
 
 
-def _entry_points() -> Iterator[_Entry]:
-    """Yields the entry points of `GROUP`.
-
-    `importlib.metadata` would add a fifth to the time of `--help`, so we read ordinary installations ourselves.
-    """
-    has_archives = any(os.path.isfile(path) or str(path).endswith(".egg") for path in sys.path)
-    if has_archives or any(hasattr(one, "find_distributions") for one in sys.meta_path if one is not PathFinder):
-        from importlib.metadata import entry_points
-
-        yield from (_Entry(entry.name, entry.value) for entry in entry_points(group=GROUP))
-        return
-    for folder in _metadata_folders():
-        with suppress(OSError), open(f"{folder}/entry_points.txt", encoding="utf-8", errors="replace") as file:
-            section = ""
-            for line in map(str.strip, file):
-                name, _, value = line.partition("=")
-                if line.startswith("["):
-                    section = line.strip("[]")
-                elif section == GROUP and value and not line.startswith("#"):
-                    yield _Entry(name.strip(), value.strip())
-
-
-def _metadata_folders() -> Iterable[str]:
-    """Returns one folder for each installed package. As with imports, the first copy on `sys.path` wins."""
-    folders: dict[str, str] = {}
-    for path in sys.path:
-        with suppress(OSError):
-            for name in os.listdir(path or "."):
-                if name.endswith((".dist-info", ".egg-info")):
-                    package = name.rpartition(".")[0].partition("-")[0].lower().replace(".", "_")
-                    folders.setdefault(package, os.path.join(path, name))
-    return folders.values()
-
-
-def _load(entry: _Entry) -> Declaration | None:
+def _load(entry: EntryPoint) -> Declaration | None:
     """Returns None for a stale entry point, whose module or folder was deleted."""
-    target = entry.value.partition("[")[0].replace(" ", "")  # without the extras
-    module = target.partition(":")[0]
     try:
-        plugin = pkgutil.resolve_name(target)
+        plugin = entry.load()
     except ModuleNotFoundError as error:
         # Only if the module itself or one of its packages is missing. A missing dependency is an error to report.
-        if f"{module}.".startswith(f"{error.name}."):
+        if f"{entry.module}.".startswith(f"{error.name}."):
             return None
         raise
     if not isinstance(plugin, Declaration) or plugin.name != entry.name:

@@ -75,7 +75,7 @@ def run(checks: Path) -> Path:
 
 def planned(**options: Any) -> Plan:
     with ExitStack() as resources:
-        return plan_of(options, resources)[0]  # type: ignore[arg-type]
+        return plan_of(options, resources)[0]
 
 
 @pytest.mark.parametrize("module", ["custom_checks.py", "custom_checks"])

@@ -180,7 +180,7 @@ def test_a_sender_cannot_point_a_test_at_your_files(project: Path) -> None:
 def test_a_rerun_says_which_code_it_runs(project: Path, options: Any) -> None:
     def notices(**more: Any) -> str:
         with ExitStack() as resources:
-            return "\n".join(map(str, plan_of(more | {"schedule": run}, resources)[1]))  # type: ignore[arg-type]
+            return "\n".join(map(str, plan_of(more | {"schedule": run}, resources)[1]))
 
     run = failed(options)
     assert "using the saved copy" in notices()
