@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.outputs import command
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.needs_plugins]
 
 EXITS_AT_ONCE = """
 start = "exit 3"

@@ -57,6 +57,7 @@ def test_a_campaign_does_not_kill_a_run_whose_health_checks_allow_a_slow_boot(tm
         assert allowed_s[-1] > 800
 
 
+@pytest.mark.needs_plugins
 @pytest.mark.lab
 @pytest.mark.slow
 def test_a_restart_within_the_users_timeout_is_not_blamed(tmp_path: Path) -> None:
