@@ -25,6 +25,7 @@ FOR_ANY_TARGET = {
     "--dry-run": "",
     "--fail-on": "all",
     "--json": "",
+    "--plugin": "known_bugs",
     "--quiet": "",
     "--results": "elsewhere",
     "--seed": "3",
