@@ -30,6 +30,7 @@ from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.nemesis.schedule import Schedule
 from tests.harness.report.pages import expand
+from tests.support.cases import marking
 from tests.support.paths import TESTS
 from tests.support.report_histories import MS, ReportHistoryBuilder, S, a_minute, an_hour
 from tests.support.verdicts import verdict_with
@@ -56,7 +57,7 @@ def test_columns_of_what_seldom_changes_are_short() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
+@pytest.mark.parametrize("path", marking(HISTORIES, pytest.mark.needs_plugins, "bad-ineligible-replica"))
 def test_every_reported_state_is_in_the_lanes_and_every_established_leader_has_a_leadership(path: Path) -> None:
     ops = [op for op in read(path) if op.f == "state"]
     view = build(path, PASSED)
@@ -267,7 +268,7 @@ def test_violated_safety_is_shown_before_violated_liveness_whichever_came_first(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
+@pytest.mark.parametrize("path", marking(HISTORIES, pytest.mark.needs_plugins, "bad-ineligible-replica"))
 def test_connectivity_and_the_majority_are_at_every_instant_what_the_checkers_know(path: Path) -> None:
     view = build(path, PASSED)
     columns, hosts = view.data["connectivity"], [h["name"] for h in view.data["hosts"]]

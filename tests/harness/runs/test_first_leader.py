@@ -42,6 +42,7 @@ SCHEDULE = {
 }
 
 
+@pytest.mark.needs_plugins
 def test_a_run_begins_although_one_server_names_no_leader_and_another_names_it_too_early(tmp_path: Path) -> None:
     system, schedule, results = tmp_path / "toy.toml", tmp_path / "schedule.json", tmp_path / "results"
     system.write_text(SYSTEM)

@@ -274,7 +274,9 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_reports_
             "all weights are 0, so no server can be elected",
         ),
         (["--seed", "1", "--schedule", "nowhere.json"], "there is no such file or folder"),
-        (["--seeds", "0:2", "--scheduler", "nonsense"], "--scheduler nonsense"),
+        pytest.param(
+            ["--seeds", "0:2", "--scheduler", "nonsense"], "--scheduler nonsense", marks=pytest.mark.needs_plugins
+        ),
         (["--seed", "1", "--results", "/dev/null"], "cannot save runs there"),
     ],
 )
