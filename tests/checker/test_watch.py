@@ -46,7 +46,9 @@ def test_an_election_on_slow_links_gets_its_time_but_no_deadline(elected_s: floa
 @pytest.mark.slow
 @pytest.mark.parametrize(("back_at", "end_s"), [(30, 30.6), (99, 15 + 66)])
 def test_the_application_gets_its_time_to_find_a_new_primary(back_at: int, end_s: float) -> None:
-    outcome, ended_s = ending(behind_proxy(back_at, heals=False), 11.0)
+    builder = behind_proxy(back_at, heals=False)
+    builder.ops[0].value["plugins"] = ["applications"]  # as a run with a routed client records it
+    outcome, ended_s = ending(builder, 11.0)
     assert outcome == CONVERGED
     assert ended_s == pytest.approx(end_s, abs=1.5)
 
