@@ -92,7 +92,9 @@ def assert_only_users_are_affected(
 ) -> None:
     results = PartialCopy(folder, deleted).run(project, *USES)
     for (line, used), result in zip(USES.items(), results, strict=True):
-        if deleted.intersection(used):
+        if "compose" in used and deleted.intersection(used) == {"etcd"}:
+            result.expect(0)  # a Compose file may have a system that Onethrone does not know
+        elif deleted.intersection(used):
             assert result.code == 254, f"{line}\n{result.stderr}"
         else:
             assert result.code == with_all[line].code, f"{line}\n{result.stderr}"
