@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from onethrone.declarations.platforms import PlatformLoaders
     from onethrone.declarations.scenarios import ScenarioNames
     from onethrone.declarations.systems import InstalledFile, SystemLoader
-    from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.campaign.jobs.extension import DowntimeReader, ElectionCounting
     from onethrone.harness.campaign.jobs.remote import WorkerCluster
     from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.hosts.provision.interface import Provisioner
@@ -55,7 +55,6 @@ if TYPE_CHECKING:
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.live_view.status import ElectionStatus
     from onethrone.harness.runs.platform import Platform
-    from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.harness.systems.interface import System
     from onethrone.harness.systems.packages.source import ProgramSource
     from onethrone.nemesis.fault_types.interface import FaultType
@@ -96,13 +95,10 @@ class Campaigning:
 
     planning: Loader[CampaignPlanning] | None = None
     """How a campaign is planned and forecast."""
-    counting: Loader[CampaignCounting] | None = None
-    """What a campaign records about each run whose history names the plug-in.
-
-    It only does so if the plug-in also declares `history`, `checks`, `fault_types` or `report`.
-    """
-    series: Loader[SeriesRules] | None = None
-    """When two runs test the same thing, and how a schedule may be shrunk."""
+    election: Loader[ElectionCounting] | None = None
+    """Times the failovers of the plug-in's kind of election, in place of the servers' elections."""
+    downtimes: Loader[DowntimeReader] | None = None
+    """The downtimes to add to a campaign's totals, for each run whose history names the plug-in."""
     tests: Loader[RegressionTests] | None = None
     """What the pytest file of a shrunk failure needs."""
     workers: Named[WorkerCluster] | None = None

@@ -36,6 +36,10 @@ class ElectionKind:
         leader_title: What to call the leader under test, in the same form as `server_title`.
         tests_servers: Whether the servers themselves are under test. If they only support the election, the rules
             about their number, their roles, their writes and their supporting services do not apply.
+        mild_reasons: The codes of inconclusive verdicts that only say that the faults were too mild. A series asks
+            whether one schedule violates a guarantee of this election, so for it such a run shows that it held.
+        shrink_keeps_cause: If True, a shrunk case must show the same violation code, and faults are only removed, never
+            changed. This is for elections in which different bugs violate the same guarantee.
     """
 
     name: str
@@ -52,6 +56,8 @@ class ElectionKind:
     held: Mapping[str, str] = field(compare=False, repr=False)
     leader_title: str = "leader"
     tests_servers: bool = False
+    mild_reasons: tuple[str, ...] = ()
+    shrink_keeps_cause: bool = False
 
 
 AMONG_SERVERS = ElectionKind(

@@ -29,6 +29,10 @@ class PlanPart(msgspec.Struct, frozen=True):
         """Returns the system of a plan that has this part and names no system, or None for the usual default."""
         return None
 
+    def tested(self) -> tuple[object, ...]:
+        """Returns the values that must stay the same when a shrink or another series of runs is resumed."""
+        return ()
+
 
 class HasParts(Protocol):
     """A run's plan, a campaign's plan, or one of its targets."""
@@ -77,6 +81,12 @@ def parts_in(parts: Parts) -> list[PlanPart]:
 def values_in(parts: Parts) -> dict[str, Any]:
     """Maps each key that is set in these parts to its value."""
     return {name: value for part in parts_in(parts) for name, value in msgspec.structs.asdict(part).items()}
+
+
+def tested_values(parts: Parts) -> tuple[object, ...]:
+    """Returns each part's `tested` values. They are in the order of the plug-ins, on which saved hashes depend."""
+    by_key = {part.__struct_fields__[0]: part for part in parts_in(parts)}
+    return tuple(value for name in declared() if name in by_key for value in by_key[name].tested())
 
 
 def value_in(parts: Parts, name: str) -> Any:

@@ -279,6 +279,9 @@ class FaultType:
     refuses: ClassVar[bool] = False
     """Whether the affected links reset connections instead of dropping packets. Reports word the two differently."""
 
+    has_lasting_damage: ClassVar[bool] = False
+    """Whether a shrink should suspect it of violations that show long after it has ended."""
+
     simplicity: ClassVar[int] = LEAST_SIMPLE
     """The shrinker's order of preference. 0 is the simplest."""
 

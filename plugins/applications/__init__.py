@@ -4,7 +4,7 @@ plan/, plan_rules, spec_part, proxies     describe an application, and add it to
 runs/, http_client, application_on_host   run it, and send it requests
 schedules, nemesis/, injector/            the faults that test its database client
 checker/, report/                         its lost writes and its downtime
-campaign, campaign_counting, series       repeated runs
+campaign, campaign_counting               repeated runs
 packing, regression_test                  handing a failure over
 kubernetes, worker_inputs                 offers to the plug-ins `kubernetes` and `dask`
 """

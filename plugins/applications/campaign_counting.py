@@ -5,17 +5,13 @@ from __future__ import annotations
 from onethrone.checker.model.results import seconds
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs.downtime import DowntimeTotals
-from onethrone.harness.campaign.jobs.extension import CampaignCounting
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 
 
-class ApplicationCounting(CampaignCounting):
-    """Adds the applications to a campaign's totals."""
-
-    def downtimes(self, verdict: Verdict) -> dict[str, DowntimeTotals]:
-        """Returns the downtime of each application, by name."""
-        return {application.name: totals_of(application) for application in summaries_of(verdict)}
+def downtimes(verdict: Verdict) -> dict[str, DowntimeTotals]:
+    """Returns the downtime of each application, by name."""
+    return {application.name: totals_of(application) for application in summaries_of(verdict)}
 
 
 def totals_of(application: ApplicationSummary) -> DowntimeTotals:

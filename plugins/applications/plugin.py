@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
-    from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.campaign.jobs.extension import DowntimeReader
     from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.key_files import KeyFiles
     from onethrone.harness.plan.option_steps import OptionSteps
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
-    from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.nemesis.fault_types.interface import FaultType
     from onethrone.nemesis.scenario import ScenarioSet
 
@@ -95,16 +94,10 @@ def _worker_inputs() -> object:
     return ApplicationInputs()
 
 
-def _campaign_counting() -> CampaignCounting:
-    from onethrone.plugins.applications.campaign_counting import ApplicationCounting
+def _downtimes() -> DowntimeReader:
+    from onethrone.plugins.applications.campaign_counting import downtimes
 
-    return ApplicationCounting()
-
-
-def _series_rules() -> SeriesRules:
-    from onethrone.plugins.applications.series import ApplicationSeries
-
-    return ApplicationSeries()
+    return downtimes
 
 
 def _regression_tests() -> RegressionTests:
@@ -204,11 +197,7 @@ PLUGIN = Plugin(
     summary="Tests the user's application through the failovers of its database.",
     needs=("images", "system_files"),
     extends=("dask", "kubernetes"),
-    campaigns=(
-        Campaigning(
-            planning=_campaign_planning, tests=_regression_tests, series=_series_rules, counting=_campaign_counting
-        ),
-    ),
+    campaigns=(Campaigning(planning=_campaign_planning, tests=_regression_tests, downtimes=_downtimes),),
     offers=(
         Offer("kubernetes", "applications", _services_in_pods),
         Offer("onethrone.systems", "Application", _routed_client),

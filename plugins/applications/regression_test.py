@@ -29,17 +29,14 @@ class ApplicationTests(RegressionTests):
     """Names the applications in the test's marker."""
 
     def user_files(self, plan: Plan) -> UserFiles:
-        """Returns the applications' original files, if all of them are known."""
+        """Returns the applications' original files, if all of them are known. A pack runs the saved copies."""
+        packed = _without_original_applications(plan)
         if _has_saved_applications(plan):
-            return UserFiles()
+            return UserFiles(packed_plan=packed)
         applications = applications_of(plan)
         files = [path for application in applications for path in application_files.original_files(application)]
         folders = [application.original.get("folder") for application in applications]
-        return UserFiles(files, list(filter(None, folders)), project=next(iter(folders), None))
-
-    def for_pack(self, plan: Plan) -> Plan:
-        """Returns the plan that runs the saved copies."""
-        return _without_original_applications(plan)
+        return UserFiles(files, list(filter(None, folders)), project=next(iter(folders), None), packed_plan=packed)
 
     def add_to(self, test: RegressionDraft, plan: Plan) -> None:
         """Adds the marker's argument `application`."""

@@ -26,8 +26,8 @@ import msgspec
 
 from onethrone.errors import UsageError
 from onethrone.harness.campaign.jobs import outcome as outcomes
-from onethrone.harness.campaign.jobs.host_run import run_folder
 from onethrone.harness.campaign.jobs.launcher import backoff_s
+from onethrone.harness.campaign.jobs.outcome import run_folder
 from onethrone.harness.campaign.jobs.remote import JobLost, RemoteJob, RemoteMachine, RemoteMachines
 from onethrone.harness.campaign.journal import SPEC
 from onethrone.harness.campaign.planning.plan import CampaignPlan

@@ -5,6 +5,6 @@ cluster/                          install the system, and turn its pods into hos
 systems/, runs/                   find the servers in the pods, and follow them during a run
 schedules, nemesis/, injector/    the faults for pods
 checker/, report/                 what Kubernetes did, and what that means for the verdict
-campaign, series                  repeated runs
+campaign                          repeated runs
 packing, regression_test          handing a failure over
 """

@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from onethrone.harness.results.timeline.timeline import TimelineTracker
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.platform import Platform
-    from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.nemesis.fault_types.interface import FaultType
     from onethrone.nemesis.scenario import ScenarioSet
     from onethrone.systems import System
@@ -109,12 +108,6 @@ def _platform() -> type[Platform]:
     from onethrone.plugins.kubernetes.runs.platform import KubernetesPlatform
 
     return KubernetesPlatform
-
-
-def _series_rules() -> SeriesRules:
-    from onethrone.plugins.kubernetes.series import KubernetesSeries
-
-    return KubernetesSeries()
 
 
 def _regression_tests() -> RegressionTests:
@@ -236,7 +229,7 @@ PLUGIN = Plugin(
     needs=("attach", "images"),
     extends=("applications",),
     offers=(Offer("applications.waits", "kubernetes", _wait_wording),),
-    campaigns=(Campaigning(planning=_campaign_planning, tests=_regression_tests, series=_series_rules),),
+    campaigns=(Campaigning(planning=_campaign_planning, tests=_regression_tests),),
     systems=(Unlisted("labeled", _labeled),),
     system_loaders=(SystemLoader(noun="Kubernetes manifest", refuse=_refuse_as_system),),
     platforms=(PlatformLoaders(_traits, _platform),),

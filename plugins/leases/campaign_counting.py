@@ -10,16 +10,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from types import MappingProxyType
 
-from onethrone.harness.campaign.jobs.extension import CampaignCounting, ElectionCounting, TimedFailover
+from onethrone.harness.campaign.jobs.extension import ElectionCounting, TimedFailover
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.nemesis import pairs
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
-from onethrone.plugins.leases.checker.store_failovers import NO_STORE_FAILOVER
 from onethrone.plugins.leases.report.failovers import lease_failovers_of
 from onethrone.plugins.leases.tracker import leaderships_in
 
 
-class _LeaseFailovers(ElectionCounting):
+class LeaseCounting(ElectionCounting):
+    """Times the candidates' failovers instead of the lock service's elections."""
+
     kind = THROUGH_LEASE
     timing = (
         "A failover is timed from the fault that made the leader lose its lease until another candidate starts working "
@@ -37,10 +38,3 @@ class _LeaseFailovers(ElectionCounting):
         for failover in lease_failovers_of(timeline):
             if failover.old_leader != failover.new_leader and (cause := failover.blame.disruption):
                 yield TimedFailover(max(0, failover.until - cause.since) / 1e6, cause.fault.type, cause.since / 1e9)
-
-
-class LeaseCounting(CampaignCounting):
-    """Times the candidates' failovers instead of the lock service's elections."""
-
-    too_short_reasons = frozenset({NO_STORE_FAILOVER.code})
-    election = _LeaseFailovers()

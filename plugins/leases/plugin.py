@@ -15,7 +15,7 @@ from onethrone.plugin import Campaigning, Planning, Plugin, Reporting
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.checker.model.extensions import HistoryExtension
-    from onethrone.harness.campaign.jobs.extension import CampaignCounting
+    from onethrone.harness.campaign.jobs.extension import ElectionCounting
     from onethrone.harness.campaign.planning.extension import CampaignPlanning
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.plan.rules import PlanRules
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from onethrone.harness.results.timeline.timeline import TimelineTracker
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.live_view.status import ElectionStatus
-    from onethrone.harness.runs.series.extension import SeriesRules
     from onethrone.nemesis.scenario import ScenarioSet
     from onethrone.systems import System
 
@@ -74,16 +73,10 @@ def _worker_inputs() -> object:
     return LockServiceInputs()
 
 
-def _campaign_counting() -> CampaignCounting:
+def _election_counting() -> ElectionCounting:
     from onethrone.plugins.leases.campaign_counting import LeaseCounting
 
     return LeaseCounting()
-
-
-def _series_rules() -> SeriesRules:
-    from onethrone.plugins.leases.series import LeaseSeries
-
-    return LeaseSeries()
 
 
 def _failover_timing() -> object:
@@ -242,7 +235,7 @@ PLUGIN = Plugin(
     switched_on_by="--candidate",
     needs=("conda", "images", "system_files"),
     extends=("bisect", "dask", "failover_times", "known_bugs"),
-    campaigns=(Campaigning(planning=_campaign_planning, series=_series_rules, counting=_campaign_counting),),
+    campaigns=(Campaigning(planning=_campaign_planning, election=_election_counting),),
     offers=(
         Offer("onethrone.systems", "CandidateTraits", _candidate_traits),
         Offer("onethrone list", "stores", _store_list),

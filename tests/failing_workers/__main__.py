@@ -36,7 +36,7 @@ import msgspec
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.totals import read_totals
 from onethrone.harness.campaign.jobs import outcome as outcomes
-from onethrone.harness.campaign.jobs.host_run import run_folder
+from onethrone.harness.campaign.jobs.outcome import run_folder
 from onethrone.harness.runs import consent
 from onethrone.harness.util.process import signals
 from tests.failing_workers.lab_worker import LabWorker, command_line, in_namespaces, write_config

@@ -47,7 +47,7 @@ BROKEN = Plugin(
     checks=(fail,),
     advisors=(fail,),
     fault_types=(Named("explode", fail),),
-    campaigns=(Campaigning(counting=fail),),
+    campaigns=(Campaigning(election=fail, downtimes=fail),),
 )
 WORKING = Plugin(name="a_working", summary="", checks=(TidyChecks,), fault_types=(Named("hiccup", Hiccup),))
 CLASHING = Plugin(name="a_clashing", summary="", checks=(TidyChecks,))

@@ -29,11 +29,11 @@ from onethrone.harness.campaign.workers import (
     Worker,
 )
 from onethrone.harness.plan import speedup, written_schedule
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import ChildProcess
-from onethrone.harness.runs.series.extension import shrink_limits
 from onethrone.harness.runs.series.runner import with_schedule
 from onethrone.harness.systems import registry
 from onethrone.nemesis.schedule import Schedule
@@ -124,7 +124,9 @@ class JobProcesses:
         Saves that schedule in `folder`, and notes in `spec` whether it had to be shortened. Raises OSError.
         """
         available_s = self._session.time.left_s() - OVERHEAD_S
-        schedule = confirmation.shortened(whole, last_fault, available_s, shrink_limits(run).time_unit_s)
+        with _as_os_error():
+            time_unit_s = schedule_rules(run, system_of(run)).time_unit_s
+        schedule = confirmation.shortened(whole, last_fault, available_s, time_unit_s)
         spec.is_shortened = schedule is not whole
         spec.omits_suspect_faults = confirmation.omits_first_faults(schedule, whole)
         schedule.save(file := folder.absolute() / "schedule.json")

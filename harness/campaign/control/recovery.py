@@ -7,8 +7,8 @@ import time
 
 from onethrone.harness.campaign.analysis.totals import PendingJob, quantity
 from onethrone.harness.campaign.control.session import CampaignSession
-from onethrone.harness.campaign.jobs.host_run import run_folder
 from onethrone.harness.campaign.jobs.launcher import own_outcome
+from onethrone.harness.campaign.jobs.outcome import run_folder
 from onethrone.harness.runs.series.child import INTERRUPTED, stop_orphans
 
 

@@ -1,10 +1,10 @@
-"""What plug-ins add to the record of each run in a campaign (`Campaigning.counting`)."""
+"""What plug-ins add to the record of each run in a campaign (`Campaigning.election` and `.downtimes`)."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping
-from typing import NamedTuple, Protocol
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple, Protocol, TypeAlias
 
 from onethrone.checker.model.election_kinds import ElectionKind
 from onethrone.checker.verdict import Verdict
@@ -41,35 +41,29 @@ class ElectionCounting(ABC):
         """Returns the failovers that a fault explains."""
 
 
-class CampaignCounting:
-    """Is asked about each finished run whose history names the plug-in. The defaults add nothing."""
-
-    too_short_reasons: frozenset[str] = frozenset()
-    """The codes of inconclusive verdicts that more time would cure. A shortened run is not blamed for them."""
-    election: ElectionCounting | None = None
-    """Replaces the timing of the servers' elections."""
-
-    def downtimes(self, verdict: Verdict) -> dict[str, DowntimeTotals]:
-        """Returns the downtime of each service that the plug-in measured in this run, by name."""
-        return {}
+DowntimeReader: TypeAlias = Callable[[Verdict], dict[str, DowntimeTotals]]
+"""Returns the downtime of each service that a plug-in measured in one run, by name."""
 
 
 # Stands for `onethrone.plugin.Campaigning`, which the core may not import.
 class _Declared(Protocol):
     @property
-    def counting(self) -> Loader[CampaignCounting] | None: ...
+    def election(self) -> Loader[ElectionCounting] | None: ...
+    @property
+    def downtimes(self) -> Loader[DowntimeReader] | None: ...
 
 
 _CAMPAIGNS: ExtensionPoint[_Declared] = ExtensionPoint("campaigns")
 
 
-def counting_of(plugins: Iterable[str]) -> list[CampaignCounting]:
-    """Loads the extensions of these plug-ins. Raises PluginError if one is missing."""
-    return [declared.counting() for declared in _CAMPAIGNS.of(plugins) if declared.counting]
+def downtimes_in(verdict: Verdict) -> dict[str, DowntimeTotals]:
+    """Returns the downtimes that the run's plug-ins measured, by service. Raises PluginError if one is missing."""
+    readers = [declared.downtimes() for declared in _CAMPAIGNS.of(verdict.plugins) if declared.downtimes]
+    return {name: totals for read in readers for name, totals in read(verdict).items()}
 
 
 def election_counting(plugin: str) -> ElectionCounting | None:
     """Loads a plug-in's kind of election. Returns None if it has none, or is no longer installed."""
     if plugin not in installed():
         return None
-    return next((extension.election for extension in counting_of([plugin]) if extension.election), None)
+    return next((declared.election() for declared in _CAMPAIGNS.of([plugin]) if declared.election), None)

@@ -33,6 +33,7 @@ from pathlib import Path
 
 from onethrone.checker import catalog
 from onethrone.checker.analysis import failovers
+from onethrone.checker.checks import checks_of
 from onethrone.checker.conclusions.fail_on import UNTESTED
 from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE, NO_FAULT
 from onethrone.checker.history import HistoryError, read
@@ -41,9 +42,9 @@ from onethrone.checker.model.schema import OUT_OF_TIME, InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
 from onethrone.harness.campaign.jobs import outcome as outcomes
-from onethrone.harness.campaign.jobs.extension import counting_of
+from onethrone.harness.campaign.jobs.extension import downtimes_in
 from onethrone.harness.campaign.jobs.fast_findings import Suspected
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, failure_of
+from onethrone.harness.campaign.jobs.outcome import JobOutcome, failure_of, run_folder
 from onethrone.harness.campaign.journal import Job, JobSpec, read_spec
 from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
@@ -164,8 +165,7 @@ def _keep_findings(verdict: Verdict, job: Job, outcome: JobOutcome, *, is_comple
     outcome.note_findings(verdict)
     if not job.bug:
         outcome.longest = verdict.longest
-        for extension in counting_of(verdict.plugins):
-            outcome.downtimes |= extension.downtimes(verdict)
+        outcome.downtimes |= downtimes_in(verdict)
     if has_no_verdict and not is_complete:
         uncertain = {code for code, kind in catalog.violation_types(verdict.plugins).items() if kind.needs_whole_run}
         outcome.warnings = {code: count for code, count in outcome.warnings.items() if code not in uncertain}
@@ -195,8 +195,8 @@ def _tested_too_little(verdict: Verdict, spec: JobSpec) -> bool:
     codes = {reason.code for reason in verdict.inconclusive}
     if spec.job.confirms or spec.omits_suspect_faults or (spec.job.repeats and OUT_OF_TIME in codes):
         return verdict.valid is not False
-    for extension in counting_of(verdict.plugins):
-        codes -= extension.too_short_reasons
+    for checks in checks_of(verdict.plugins):
+        codes -= set(checks.too_short_reasons)
     return verdict.valid_in_campaign == "unknown" and codes <= TOO_SHORT_REASONS
 
 
@@ -272,15 +272,6 @@ def _last_fault_before(run: Path, time_ns: int) -> str:
         if op.process == "nemesis" and op.time <= time_ns and isinstance(op.value, dict) and "fault" in op.value:
             began.setdefault(str(op.value["fault"]))
     return next(reversed(began), "")
-
-
-def run_folder(folder: Path) -> Path | None:
-    """Returns the run's folder inside a job's folder, or None if there is none.
-
-    Picks the newest folder, since a run that was refused may have left another one behind.
-    """
-    runs = sorted(path for path in folder.glob("*/*Z*") if path.is_dir() and not path.is_symlink())
-    return runs[-1] if runs else None
 
 
 def compact(run: Path) -> None:

@@ -180,7 +180,7 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
     # What the run found, besides a failure.
     longest: LongestTimes = LongestTimes()
     downtimes: dict[str, DowntimeTotals] = msgspec.field(default_factory=dict, name="applications")
-    """What `CampaignCounting.downtimes` measured, by the service's name."""
+    """What `Campaigning.downtimes` measured, by the service's name."""
     warnings: dict[str, WarningCount] = {}
     accepted: list[str] = []
     """The codes of the warnings that the user accepts."""
@@ -237,6 +237,15 @@ class JobOutcome(msgspec.Struct, omit_defaults=True):
 def save(outcome: JobOutcome, folder: Path) -> None:
     """Write `outcome.json` atomically.  Raises OSError."""
     files.write_atomically(folder / FILE, msgspec.json.encode(outcome))
+
+
+def run_folder(folder: Path) -> Path | None:
+    """Returns the run's folder inside a job's folder, or None if there is none.
+
+    Picks the newest folder, since a run that was refused may have left another one behind.
+    """
+    runs = sorted(path for path in folder.glob("*/*Z*") if path.is_dir() and not path.is_symlink())
+    return runs[-1] if runs else None
 
 
 def load(folder: Path) -> JobOutcome | None:

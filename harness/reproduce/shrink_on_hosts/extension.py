@@ -20,11 +20,13 @@ class UserFiles(NamedTuple):
         files: The files that must exist.
         folders: The folders that the test's arguments name.
         project: The folder that the test should run in, if the plug-in knows it.
+        packed_plan: The plan for the recipient of a pack, who lacks this code. None if the plug-in has no such code.
     """
 
     files: Sequence[Path] = ()
     folders: Sequence[str] = ()
     project: str | None = None
+    packed_plan: Plan | None = None
 
 
 @dataclass
@@ -61,10 +63,6 @@ class RegressionTests:
     def user_files(self, plan: Plan) -> UserFiles:
         """Returns the user's code that the plug-in's keys name."""
         return UserFiles()
-
-    def for_pack(self, plan: Plan) -> Plan | None:
-        """Returns the plan for a recipient who lacks the user's code, or None if the plug-in has no such code."""
-        return None
 
     def add_to(self, test: RegressionDraft, plan: Plan) -> None:
         """Adds the plug-in's keys to the test, and copies the files that they need. Raises OSError."""

@@ -180,7 +180,7 @@ def write(plan: Plan, schedule: Schedule, case: ShrunkCase, explanation: str, ou
     )
     packed = None
     for extension in extensions_for(plan):
-        packed = extension.for_pack(packed or plan) or packed
+        packed = extension.user_files(packed or plan).packed_plan or packed
     if original or packed or _find_user_code(plan, None, _setting_values(plan), out).files:
         _write(packed or plan, schedule, case, explanation, out / PACKED_TEST, None)
     return _write(plan, schedule, case, explanation, out / TEST, original)

@@ -19,7 +19,7 @@ Such a run takes minutes and does not fail every time, which leads to these rule
     severe guarantee does not.
 7.  The runs form a `Series`. Spare labs run further tries, and then the next candidates. A search that is resumed in
     the same folder repeats only the runs that were interrupted.
-8.  A plug-in may forbid changes that could turn one bug into another (`ShrinkLimits`).
+8.  A kind of election may forbid changes that could turn one bug into another (`shrink_keeps_cause`).
 9.  A search for a warning (`harness.runs.series.goals`) treats that warning like a violated guarantee, and ignores
     others.
 
@@ -49,7 +49,7 @@ from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.hosts import host_spec, with_host_spec
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.reproduce.shrink import passes
 from onethrone.harness.reproduce.shrink.run import NotReproduced
@@ -58,9 +58,9 @@ from onethrone.harness.reproduce.shrink_on_hosts import case_folder
 from onethrone.harness.reproduce.shrink_on_hosts.suspects import Suspects, condensed
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import CONFIRMATIONS, ShrunkOnHosts
+from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.runs.scheduling.run_schedule import impossible_faults, over_limits
 from onethrone.harness.runs.series import goals
-from onethrone.harness.runs.series.extension import shrink_limits
 from onethrone.harness.runs.series.record import RunRecord
 from onethrone.harness.runs.series.runner import JOURNAL, Series, SeriesRequest, program_hash
 from onethrone.harness.simulator.parameters import SimulationParameters
@@ -102,7 +102,8 @@ class HostSearch:
 
         See `shrink_on_hosts` for the arguments.
         """
-        self._time_unit_s, self._keeps_cause = shrink_limits(plan)
+        rules = schedule_rules(plan, system_of(plan))
+        self._time_unit_s, self._keeps_cause = rules.time_unit_s, rules.profile.election.shrink_keeps_cause
         schedule = schedule.in_units_of(self._time_unit_s) if self._time_unit_s else schedule
         self._plan, self._original, self._guarantees, self._folder = plan, schedule, guarantees, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()

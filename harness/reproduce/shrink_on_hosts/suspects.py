@@ -8,7 +8,7 @@ A run on hosts can take minutes, so `harness.reproduce.shrink_on_hosts.runner` t
 4.  The last burst before each of the two violations, and then all faults before the first violation.
 5.  Each of these together with the membership changes before it, which determine the servers that its faults hit.
 
-Each guess is first tried with the earlier faults whose damage may last (`SeriesRules.lasting_fault_types`).
+Each guess is first tried with the earlier faults whose damage may last (`FaultType.has_lasting_damage`).
 
 A *burst* is a chain of overlapping faults. `condensed` then removes the idle time from a schedule.
 """
@@ -26,8 +26,6 @@ from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.reproduce.shrink.passes import replaced
 from onethrone.harness.runs.series import goals
-from onethrone.harness.runs.series.extension import series_rules
-from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.faults import CONVERGED, FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule
 
@@ -94,10 +92,9 @@ def _with_earlier_changes(schedule: Schedule, ids: frozenset[str]) -> list[froze
 
 def with_lasting_faults(schedule: Schedule, ids: frozenset[str]) -> frozenset[str]:
     """Returns the ids of these faults, and of all faults with lasting damage before the last of them."""
-    plugins = plugins_naming({fault.type for fault in schedule.faults})
-    lasting = {name for rules in series_rules(plugins) for name in rules.lasting_fault_types}
+    lasting = [fault for fault in schedule.faults if FAULT_TYPES[fault.type].has_lasting_damage]
     last_s = max(fault.at_s for fault in schedule.faults if fault.id in ids)
-    return ids | {fault.id for fault in schedule.faults if fault.type in lasting and fault.at_s <= last_s}
+    return ids | {fault.id for fault in lasting if fault.at_s <= last_s}
 
 
 def _with_their_bursts(schedule: Schedule, ids: Collection[str]) -> frozenset[str]:
@@ -126,7 +123,10 @@ def bursts(schedule: Schedule) -> Iterator[list[FaultSpec]]:
 def condensed(schedule: Schedule, time_unit_s: float = 0.0) -> Schedule:
     """Returns the schedule without its idle time. Later bursts and the recovery phases wait for the cluster instead.
 
-    Returns the schedule unchanged if the condensed one would be invalid. See `ShrinkLimits` for `time_unit_s`.
+    Returns the schedule unchanged if the condensed one would be invalid.
+
+    `time_unit_s` is `ScheduleRules.time_unit_s`. A fault's effect may show only that much later, so a little over two
+    units remain after each burst.
     """
     faults: list[FaultSpec] = []
     gap_s = 2 * (time_unit_s + GAP_S) if time_unit_s else GAP_S

@@ -10,7 +10,6 @@ The commands `campaign` and `shrink`, and some commands of plug-ins, are built o
     deadlines      the deadline for each phase of a run
     record         `RunRecord`: what a series remembers about a run
     reproduction   whether a single run reproduced the findings of the run that it repeats
-    extension      what plug-ins change about repeated runs
     odds           how likely a bug is to hide in a few runs
     journal        a file of JSON lines that survives a crash, and the lock on its folder
     goals          the violation or warning that a series tries to reproduce

@@ -6,12 +6,12 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from onethrone.checker import catalog
 from onethrone.checker.analysis.failovers import NO_DEADLINE, NO_FAILOVER
 from onethrone.checker.conclusions import fail_on
 from onethrone.checker.model.results import NOT_TESTED, Result
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.runs.series import goals, pool
-from onethrone.harness.runs.series.extension import series_rules
 
 Outcome = Literal["violated", "held", "unknown"]
 
@@ -100,7 +100,7 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 def outcome_of(verdict: Verdict, guarantee: str) -> Outcome:
     """Returns whether the verdict shows that one guarantee was violated or held, or leaves that unknown.
 
-    Uncertainty about other guarantees is ignored. So are a plug-in's `SeriesRules.mild_reasons`.
+    Uncertainty about other guarantees is ignored. So are the `ElectionKind.mild_reasons`.
     """
     if goals.worst_finding(verdict, guarantee):
         return "violated"
@@ -123,7 +123,7 @@ def _is_certain(verdict: Verdict, result: Result) -> bool:
     """
     general = {reason.code for reason in verdict.inconclusive if reason.guarantee is None}
     general -= {NO_FAILOVER, NO_DEADLINE, fail_on.UNTESTED}
-    mild = {code for rules in series_rules(verdict.plugins) for code in rules.mild_reasons(result.name)}
+    mild = catalog.election_of([result.name]).mild_reasons
     if mild and verdict.counts["faults"] == verdict.counts["faults_verified"]:
         reasons = general | {reason.code for reason in result.inconclusive}
         return not reasons - {*mild, NOT_TESTED}

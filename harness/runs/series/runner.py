@@ -48,7 +48,8 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.hosts.provision.registry import is_local
 from onethrone.harness.plan import warning_policy
 from onethrone.harness.plan.hosts import host_spec
-from onethrone.harness.plan.schema import Plan, plugins_of, system_of, time_limit_s
+from onethrone.harness.plan.keys import tested_values
+from onethrone.harness.plan.schema import Plan, system_of, time_limit_s
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder
@@ -58,7 +59,6 @@ from onethrone.harness.runs.scheduling.run_schedule import load_schedule
 from onethrone.harness.runs.series import journal, lab_grant
 from onethrone.harness.runs.series.child import INTERRUPTED, POLL_S, stop_all, stop_orphans
 from onethrone.harness.runs.series.deadlines import RunDeadlines
-from onethrone.harness.runs.series.extension import series_rules
 from onethrone.harness.runs.series.pool import LabPool
 from onethrone.harness.runs.series.process import RunProcess
 from onethrone.harness.runs.series.record import RUN_PATH, RunRecord
@@ -337,7 +337,7 @@ def program_hash(plan: Plan) -> str:
     custom = () if plan.workload.is_default else (plan.workload.client,)
     fast = (plan.time.speedup,) if plan.time.speedup > 1 else ()
     policy = (warning_policy.of_plan(plan),) if plan.fail_on or plan.accept else ()
-    added = tuple(value for rules in series_rules(plugins_of(plan)) for value in rules.tested(plan))
+    added = tested_values(plan.parts)
     return hashlib.sha256(msgspec.json.encode(tested + custom + fast + policy + added)).hexdigest()[:16]
 
 

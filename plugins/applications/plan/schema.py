@@ -138,6 +138,10 @@ class ApplicationsPart(PlanPart, frozen=True):
     applications: tuple[ApplicationPlan, ...] = ()
     """The user's applications, which get requests throughout the run (`plugins.applications.plan.schema`)."""
 
+    def tested(self) -> tuple[object, ...]:
+        """Returns the applications."""
+        return self.applications
+
 
 def applications_of(plan: HasParts) -> tuple[ApplicationPlan, ...]:
     """Returns the applications of a plan, or of a campaign's target."""

@@ -21,6 +21,7 @@ class DeletePod(OnServers):
     permanent = (FaultTemplate(name, ""),)
     request: ClassVar[Request] = {"do": "delete-pod", "how": "stop"}
     needs_controller = True
+    has_lasting_damage = True  # the new pod may have lost its data
     start_verbs = ("is deleted", "are deleted")
     stop_verbs = ("may start in a new pod", "may start in new pods")
     synonyms = ("pod-delete", "pod-kill")

@@ -186,6 +186,10 @@ class KubernetesPart(PlanPart, frozen=True):
     def default_system(self) -> str | None:
         return LABELED if self.kubernetes.marks_leader else None
 
+    def tested(self) -> tuple[object, ...]:
+        """Returns what is installed. A series may continue on another cluster."""
+        return (self.kubernetes.without_cluster(),) if self.kubernetes.enabled else ()
+
 
 def kubernetes_of(plan: HasParts) -> KubernetesPlan:
     """Returns a plan's `[kubernetes]` table, which is not `enabled` if the plan has none."""

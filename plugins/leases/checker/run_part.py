@@ -34,6 +34,11 @@ THROUGH_LEASE = ElectionKind(
         "everyone": "full recovery: all faults are healed, and one candidate must work as leader",
     },
     held={"bound": " (it stayed active until the wait timed out)"},
+    # A correct candidate may well keep its lease throughout.
+    mild_reasons=("no-long-fault", "lead-never-moved"),
+    # Every bug of a candidate ends in an overlap, so another fault type may well reveal a different bug: refused
+    # connections may trigger one, and dropped packets another.
+    shrink_keeps_cause=True,
 )
 
 

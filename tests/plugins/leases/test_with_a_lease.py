@@ -277,7 +277,7 @@ def test_a_report_offers_the_fixed_release_of_the_library_and_a_bisection(tmp_pa
 
 def test_a_campaign_counts_failovers_by_the_fault_that_caused_them() -> None:
     run = taken_over(7).isolates("n4", 8, 8.5, "refuse")
-    covered = coverage._of_outside_contenders(Timeline.of(run.ops), "leases", LeaseCounting.election)
+    covered = coverage._of_outside_contenders(Timeline.of(run.ops), "leases", LeaseCounting())
     assert {after: times.max_ms for after, times in covered.elections.items()} == {"partition": 5000}
     assert covered.epochs == 2
 
