@@ -29,9 +29,10 @@ class VerdictPart(msgspec.Struct, omit_defaults=True):
     follows: ClassVar[str] = ""
     """The key of `results.json` after which its keys stand. By default, they follow all fields of the verdict."""
     has_own_subject: ClassVar[bool] = False
-    """Whether the run is mainly about something that uses the cluster, with its own writes and outages."""
-    is_brief: ClassVar[bool] = False
-    """Whether its keys also belong in the short result that `onethrone run --json` prints."""
+    """Whether the run is mainly about something that uses the cluster, with its own writes and outages.
+
+    Its keys then also appear in the short result that `onethrone run --json` prints.
+    """
 
     def passed_headline(self, failovers: int) -> str | None:
         """Returns the headline of a run that passed without warnings, or None for the usual one about the cluster."""

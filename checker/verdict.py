@@ -353,7 +353,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     def brief_parts(self) -> dict[str, Any]:
         """Returns the plug-ins' keys for the short result that `onethrone run --json` prints."""
-        brief = (msgspec.to_builtins(part) for part in self.plugin_parts if part.is_brief)
+        brief = (msgspec.to_builtins(part) for part in self.plugin_parts if part.has_own_subject)
         return {key: value for plain in brief for key, value in plain.items()}
 
     def _plain_fields(self) -> dict[str, Any]:

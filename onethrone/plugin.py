@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from onethrone.harness.report.elections.leader_changes import ChangeFinder
     from onethrone.harness.report.events.interface import EventSource
     from onethrone.harness.report.extension import PageExtension
-    from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.report.wording import WordingSource
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.results.timeline.timeline import TimelineTracker
@@ -70,7 +70,7 @@ class Reporting:
     Each part has its own loader, so that the live view, for example, does not import the code of the page.
     """
 
-    wording: Loader[VerdictWording] | None = None
+    wording: Loader[WordingSource] | None = None
     """Rows in the terminal, key figures, and advice on inconclusive runs."""
     page: Loader[type[PageExtension]] | None = None
     """Sections of the report, and layers of its timeline."""

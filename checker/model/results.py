@@ -273,3 +273,10 @@ def format_age(age_s: float) -> str:
     if age_s >= 0.9995:  # Anything from here on would round to "1000 ms".
         return f"{age_s:,.1f} s"
     return f"{age_s * 1000:.0f} ms" if age_s >= 0.001 else "under 1 ms"
+
+
+def span_of(violation: ViolationRecord) -> tuple[int, int]:
+    """Returns the violation's start and end in nanoseconds. For an instantaneous violation, both are its time."""
+    if violation.since is None or violation.until is None:
+        return violation.time, violation.time
+    return violation.since, violation.until

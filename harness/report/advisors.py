@@ -12,9 +12,7 @@ from typing import NamedTuple
 
 from onethrone.checker.verdict import Verdict
 from onethrone.extension import ExtensionPoint, Loader, unless_broken
-from onethrone.harness.report.wording import (
-    NextStep,
-)
+from onethrone.harness.report.wording import NextStep
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems import registry
 

@@ -23,7 +23,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.loading import load_readable
-from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord, span_of
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import ImpactSentence
 from onethrone.harness.report import list_picture
@@ -61,7 +61,7 @@ from onethrone.harness.report.page_labels import PageLabels, legend_of, usual_la
 from onethrone.harness.report.section import ReportSection, core_sections
 from onethrone.harness.report.server_logs.log_excerpt import excerpt
 from onethrone.harness.report.server_logs.logs import ServerLogs
-from onethrone.harness.report.view import GeneralFacts, Row, RunView
+from onethrone.harness.report.view import FindingsView, GeneralFacts, HeaderView, Row, RunView
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
     NotedGroup,
@@ -71,7 +71,6 @@ from onethrone.harness.report.violations import (
     harm_of,
     headline,
     noted_groups,
-    span_of,
 )
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.rerun import rerun_command
@@ -239,13 +238,14 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> RunView:
         HistoryError: The history cannot be read.
     """
     run = _Run(history, verdict, group)
-    timeline, facts, folder, noted = run.timeline, _facts(run), folders.resolve(history), noted_groups(verdict)
+    timeline, facts, folder = run.timeline, _facts(run), folders.resolve(history)
     messages = read_messages(run.folder, run.hosts, [span_of(finding) for finding in verdict.findings])
     rows = _violation_rows(run, verdict.findings, messages)
+    findings = _findings(run, verdict, rows, facts["explanations"])
     chart = _Chart(history, verdict, run)
     who_led = _WhoLed(run, chart.reported, verdict, rows)
     leaders = _leader_metrics(timeline, run.table, verdict)
-    data = chart.data(who_led.opening, rows, noted, messages)
+    data = chart.data(who_led.opening, rows, findings.noted, messages)
     labels = _labels(run, chart, leaders["leaderships"], "health" in data)
     return RunView(
         sections=_sections(run.extensions, chart.reported, who_led.changes),
@@ -258,30 +258,14 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> RunView:
         roles={host["name"]: host["label"] for host in chart.hosts.values() if host["label"]},
         scripts=tuple(layer.script for layer in chart.layers if layer.script),
         styles=tuple(layer.style for layer in chart.layers if layer.style),
-        verdict=headline(verdict),
-        reason_groups=group_reasons(verdict),
-        impact=_printable(verdict.impact, verdict),
-        warning_impact=_printable(verdict.warning_impact, verdict),
-        accepted_impact=_printable(verdict.accepted_impact, verdict),
-        exceeded_limits=failover_cost.describe_exceeded_limits(verdict.violations),
-        unharmed=verdict.unharmed,
-        untestable=visible(Untestable(verdict.untestable.faults).sentence),
-        figures=key_figures(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
+        header=_header(verdict, is_outage_on_timeline=not leaders["is_longest_elsewhere"]),
         opening=who_led.opening,
         explanation_log=who_led.log,
         finding=known_finding(verdict, timeline),
         data=data,
         legend=legend_of(labels) | {name: text for layer in chart.layers for name, text in layer.legend.items()},
         on_timeline=chart.on_timeline,
-        violated=by_impact(rows, verdict.impact, verdict),
-        warned=by_impact(rows, verdict.warning_impact, verdict),
-        violation_count=len(verdict.violations),
-        warning_count=len(verdict.warnings),
-        noted=noted,
-        guarantees=[
-            guarantee_row(result, facts["explanations"], timeline.words, verdict.plugins) for result in verdict.results
-        ],
-        proofs=[_proof_row(op, timeline) for op in run.proofs.values()],
+        findings=findings,
         changes=who_led.changes,
         elections=who_led.elections,
         leaders=leaders,
@@ -295,9 +279,37 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> RunView:
         faults=_fault_table(timeline),
         rerun=rerun_command(folder, options=verdict.policy_options),
         next_steps=next_steps(folder, verdict, timeline),
-        replay_command=_replay_command(run.folder, rows),
         notes=_notes(run, chart.lanes, verdict, messages),
         logs=excerpt(run.logs, timeline, verdict.findings),  # last, since the other parts cite lines
+    )
+
+
+def _header(verdict: Verdict, *, is_outage_on_timeline: bool) -> HeaderView:
+    return HeaderView(
+        verdict=headline(verdict),
+        reason_groups=group_reasons(verdict),
+        impact=_printable(verdict.impact, verdict),
+        warning_impact=_printable(verdict.warning_impact, verdict),
+        accepted_impact=_printable(verdict.accepted_impact, verdict),
+        exceeded_limits=failover_cost.describe_exceeded_limits(verdict.violations),
+        unharmed=verdict.unharmed,
+        untestable=visible(Untestable(verdict.untestable.faults).sentence),
+        figures=key_figures(verdict, is_outage_on_timeline=is_outage_on_timeline),
+    )
+
+
+def _findings(run: _Run, verdict: Verdict, rows: list[ViolationRow], explanations: dict[str, str]) -> FindingsView:
+    return FindingsView(
+        violated=by_impact(rows, verdict.impact, verdict),
+        warned=by_impact(rows, verdict.warning_impact, verdict),
+        violation_count=len(verdict.violations),
+        warning_count=len(verdict.warnings),
+        noted=noted_groups(verdict),
+        guarantees=[
+            guarantee_row(result, explanations, run.timeline.words, verdict.plugins) for result in verdict.results
+        ],
+        proofs=[_proof_row(op, run.timeline) for op in run.proofs.values()],
+        replay_command=_replay_command(run.folder, rows),
     )
 
 

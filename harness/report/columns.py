@@ -22,12 +22,12 @@ from __future__ import annotations
 
 import base64
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
 
-from onethrone.harness.report.formatting import visible
+from onethrone.harness.report.formatting import US, visible
 
 _DRAWN = ("t", "s", "e", "l")
 """The columns of a lane that its bars are drawn from."""
@@ -90,3 +90,16 @@ def pack(data: Mapping[str, Any]) -> dict[str, str]:
 def deflated(part: Any) -> str:
     """Returns the value as zlib-compressed JSON, encoded in base64."""
     return base64.b64encode(zlib.compress(msgspec.json.encode(part))).decode()
+
+
+def leader_row(bars: Sequence[tuple[int | None, int, int, int]], outages: Sequence[tuple[int, int]]) -> dict[str, Any]:
+    """Returns the data for the timeline's leader row. Each bar is (epoch, lane, start, end) in nanoseconds."""
+    return {
+        "leaderships": {
+            "e": [-1 if epoch is None else epoch for epoch, _, _, _ in bars],
+            "h": [lane for _, lane, _, _ in bars],
+            "a": [since // US for _, _, since, _ in bars],
+            "b": [until // US for _, _, _, until in bars],
+        },
+        "outages": [[since // US, until // US] for since, until in outages],
+    }

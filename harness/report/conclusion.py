@@ -36,9 +36,7 @@ from onethrone.checker.violations.impact import ImpactSentence, name_cluster
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.inconclusive import group_reasons
 from onethrone.harness.report.next_steps import Briefing, error_advice, has_given_schedule, make_briefing
-from onethrone.harness.report.wording import (
-    wordings_of,
-)
+from onethrone.harness.report.wording import wordings_of
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.util.terminal.printing import colored, with_rows
@@ -119,7 +117,7 @@ def conclusion(
 
 def _with_plugin_rows(rows: Mapping[str, Sequence[str]], verdict: Verdict) -> list[tuple[str, Sequence[str]]]:
     """Returns the core's rows, with each plug-in's row before the one that it names, or else before "Tested"."""
-    added = [row for wording in wordings_of(verdict) for row in wording.rows(verdict)]
+    added = [row for wording in wordings_of(verdict) for row in wording.rows]
     merged: list[tuple[str, Sequence[str]]] = []
     for label, lines in rows.items():
         merged += [(row.label, row.lines) for row in added if label == (row.before if row.before in rows else "Tested")]
@@ -226,7 +224,7 @@ def _further_impact(verdict: Verdict) -> Iterator[str]:
     yield from (with_subject(impact, verdict).text for impact in (*verdict.impact[1:LISTED_MAX], *losses))
     yield from _slow_boots(verdict)
     for wording in wordings_of(verdict):
-        yield from wording.further_impact(verdict)
+        yield from wording.further_impact
     yield verdict.fault_impact_text
     yield dns_outages.describe(verdict.dns_outages)
 
@@ -280,7 +278,7 @@ def _tested(verdict: Verdict) -> Iterator[str]:
     elif verdict.failovers and verdict.outcome != "passed":  # The headline of a plain pass has that number.
         yield plural(verdict.failovers, "failover")
     for wording in wordings_of(verdict):
-        yield from wording.tested(verdict)
+        yield from wording.tested
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
     if writes := own_writes(verdict):
@@ -325,7 +323,7 @@ def _untested(verdict: Verdict) -> str | None:
     own = {10: _untested_failover, 20: _untested_main_guarantees, 30: _untested_guarantees, 40: _untested_scenarios}
     ranked = [(rank, phrase) for rank, phrases in own.items() for phrase in phrases(verdict)]
     for wording in wordings_of(verdict):
-        ranked += wording.untested(verdict)
+        ranked += wording.untested
     return min(ranked, key=itemgetter(0))[1] if ranked else None
 
 

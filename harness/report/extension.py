@@ -63,7 +63,7 @@ class LeaderAccount:
 
     Attributes:
         changes: The table of leader changes. With it, the page says nothing about the servers' elections.
-        outage: What the first screen explains if the run has no findings (`events.window.outage_record`).
+        outage: What the first screen explains if the run has no findings (`events.interface.outage_record`).
         explanation: What the first screen shows if the run has no violations.
         quotes_whole_period: Whether the bug report quotes all that the hosts logged while the explained events
             happened, and not just the lines that the ops came from.
@@ -142,10 +142,6 @@ class PageExtension:
 
     def excerpt(self) -> HistoryExcerpt | None:
         """Limits the ops to read from a history that may span days. `ReportedRun.table` then has no facts."""
-        return None
-
-    def markdown(self) -> str | None:
-        """Returns a text that replaces the whole of both Markdown reports."""
         return None
 
     def remark(self) -> RunRemark | None:

@@ -14,15 +14,12 @@ from collections.abc import Collection, Iterator, Sequence
 from operator import itemgetter
 
 from onethrone.checker.model import ledger
-from onethrone.checker.model.results import ViolationRecord, format_duration
+from onethrone.checker.model.results import ViolationRecord, format_duration, span_of
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import by_badness
 from onethrone.harness.report.conclusion import kept_all_writes, own_writes
-from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, noun_of, span_of
-from onethrone.harness.report.wording import (
-    KeyFigure,
-    wordings_of,
-)
+from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, noun_of
+from onethrone.harness.report.wording import KeyFigure, wordings_of
 
 
 def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list[KeyFigure]:
@@ -30,7 +27,7 @@ def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list
 
     `is_outage_on_timeline` is False if the longest outage was in a group other than the one that the page opens with.
     """
-    proven = [*verdict.findings, *by_badness(one for one in verdict.noted if one.level != "unproven")]
+    proven = proven_findings(verdict)
     figures: list[tuple[int, KeyFigure | None]] = [
         *((10, figure) for figure in _lost_writes(verdict, proven)),
         (20, _two_leaders(verdict, proven)),
@@ -41,8 +38,13 @@ def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list
         (40, _failovers(verdict)),
     ]
     for wording in wordings_of(verdict):
-        figures += wording.figures(verdict, proven)
+        figures += wording.figures
     return [figure for _, figure in sorted(figures, key=itemgetter(0)) if figure is not None]
+
+
+def proven_findings(verdict: Verdict) -> list[ViolationRecord]:
+    """Returns the findings that a figure may measure, worst first, including those that do not affect the verdict."""
+    return [*verdict.findings, *by_badness(one for one in verdict.noted if one.level != "unproven")]
 
 
 def other_writers(verdict: Verdict) -> list[ledger.WriteCounts]:

@@ -7,9 +7,7 @@ from typing import NamedTuple
 from onethrone.checker.model.wording import describe_cluster
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.formatting import visible
-from onethrone.harness.report.wording import (
-    wordings_of,
-)
+from onethrone.harness.report.wording import wordings_of
 
 _QUIETER = "Use a less busy machine, or fewer servers."
 _LONGER = "Run the test for longer."

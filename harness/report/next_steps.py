@@ -28,12 +28,7 @@ from onethrone.harness.report.advisors import KnownFinding, advisors_for
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.formatting import as_dict, visible
-from onethrone.harness.report.wording import (
-    NextStep,
-    ReleaseOption,
-    narrative_of,
-    wordings_of,
-)
+from onethrone.harness.report.wording import NextStep, ReleaseOption, narrative_of, wordings_of
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import confirm_command, rerun_command
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES

@@ -64,7 +64,7 @@ class ReportSection:
         rank: Sections are sorted by rank, and then by ID.
         teaser: A sentence for the first screen, and the text of the link from there to this section.
         template: A Jinja template that writes the whole `<section>`, instead of `title` and `blocks`. It sees the
-            fields of `RunView` and the macros of `sections/macros.html`. If it writes nothing, the section is left out.
+            `RunView.variables` and the macros of `sections/macros.html`. If it writes nothing, the section is left out.
         content: The template's own data, which it sees as `content`.
         markdown: For a section with a template, the paragraphs for the Markdown reports, already escaped.
     """

@@ -46,8 +46,37 @@ class GeneralFacts(TypedDict):
 
 
 @dataclass(frozen=True, kw_only=True)
+class HeaderView:
+    """The headline of a report, and the sentences and figures under it."""
+
+    verdict: Row
+    reason_groups: list[ReasonGroup]
+    impact: list[ImpactSentence]
+    warning_impact: list[ImpactSentence]
+    accepted_impact: list[ImpactSentence]
+    exceeded_limits: Sequence[str]
+    unharmed: str
+    untestable: str
+    figures: list[KeyFigure]
+
+
+@dataclass(frozen=True, kw_only=True)
+class FindingsView:
+    """What each guarantee found, and the evidence."""
+
+    violated: list[ImpactCard]
+    warned: list[ImpactCard]
+    violation_count: int
+    warning_count: int
+    noted: list[NotedGroup]
+    guarantees: list[Row]
+    proofs: list[Row]
+    replay_command: str
+
+
+@dataclass(frozen=True, kw_only=True)
 class RunView:
-    """The sections of a run's report, and what they show. Templates see each field as a variable."""
+    """The sections of a run's report, and what they show."""
 
     # ---- The whole page
 
@@ -65,15 +94,7 @@ class RunView:
 
     # ---- The first screen
 
-    verdict: Row
-    reason_groups: list[ReasonGroup]
-    impact: list[ImpactSentence]
-    warning_impact: list[ImpactSentence]
-    accepted_impact: list[ImpactSentence]
-    exceeded_limits: Sequence[str]
-    unharmed: str
-    untestable: str
-    figures: list[KeyFigure]
+    header: HeaderView
     opening: Explanation
     explanation_log: list[LogLine]
     finding: KnownFinding | None
@@ -89,13 +110,7 @@ class RunView:
 
     # ---- Findings
 
-    violated: list[ImpactCard]
-    warned: list[ImpactCard]
-    violation_count: int
-    warning_count: int
-    noted: list[NotedGroup]
-    guarantees: list[Row]
-    proofs: list[Row]
+    findings: FindingsView
 
     # ---- Leaders
 
@@ -116,5 +131,9 @@ class RunView:
     faults: Row
     rerun: str
     next_steps: list[NextStep]
-    replay_command: str
     notes: list[str]
+
+    def variables(self) -> dict[str, Any]:
+        """Returns what templates see: each field, with those of `header` and `findings` at the top level."""
+        own = {name: value for name, value in vars(self).items() if name not in ("header", "findings")}
+        return own | vars(self.header) | vars(self.findings)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from onethrone.checker import catalog
 from onethrone.checker.conclusions.summary import stat_labels
 from onethrone.checker.interface import ViolationType
-from onethrone.checker.model.results import Result, ViolationRecord, format_duration, seconds
+from onethrone.checker.model.results import Result, ViolationRecord, format_duration, seconds, span_of
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import ImpactSentence
@@ -105,13 +105,6 @@ def statement_of(guarantee: str, words: Vocabulary) -> str:
 def in_own_words(name: str, words: Vocabulary) -> str:
     """Returns the name of a guarantee or statistic in the system's own terms: for Raft, `epochs` is "terms"."""
     return f"{words.epoch}s" if name == "epochs" else visible(name)
-
-
-def span_of(violation: ViolationRecord) -> tuple[int, int]:
-    """Returns the violation's start and end in nanoseconds. For an instantaneous violation, both are its time."""
-    if violation.since is None or violation.until is None:
-        return violation.time, violation.time
-    return violation.since, violation.until
 
 
 def length_s(finding: ViolationRecord) -> float:

@@ -1,21 +1,21 @@
 """How a plug-in presents its share of a verdict: rows in the terminal, key figures, and advice.
 
-    class QueueWording(VerdictWording):
-        def rows(self, verdict):
-            return [TerminalRow("Queue", ["at most 12 messages waited"])]
+    def wording(verdict: Verdict) -> VerdictWording:
+        return VerdictWording(rows=[TerminalRow("Queue", ["at most 12 messages waited"])])
 
-A plug-in declares it as `Reporting.wording`. It is asked about each verdict whose run used the plug-in.
+A plug-in declares this function as `Reporting.wording`. The core calls it several times for each verdict whose run used
+the plug-in, so it must be cheap, and must not read files.
 """
 
 from __future__ import annotations
 
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import ClassVar, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
-from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.extension import ExtensionPoint, Loader
 from onethrone.harness.results.timeline.timeline import Timeline
@@ -75,58 +75,49 @@ class Narrative(ABC):
         """Returns further keys for `onethrone check --json`."""
 
     @abstractmethod
+    def markdown(self) -> str | None:
+        """Returns the text of both Markdown reports, or None for the usual ones."""
+
+    @abstractmethod
     def next_steps(self) -> list[NextStep]:
         """Returns at least one command to suggest, the most useful first."""
 
 
+@dataclass(frozen=True, kw_only=True)
 class VerdictWording:
-    """A plug-in's additions to the text about a verdict. Everything is optional."""
+    """A plug-in's additions to the text about one verdict.
 
-    explanations: ClassVar[Mapping[str, tuple[str, str]]] = {}
-    """The title and the advice for each code of its inconclusive reasons. They take precedence over the core's.
-
-    In a title, `{leader}`, `{epoch}` and `{cluster}` are replaced with the system's words.
+    Attributes:
+        explanations: The title and the advice for each code of its inconclusive reasons. They take precedence over the
+            core's. In a title, `{leader}`, `{epoch}` and `{cluster}` are replaced with the system's words.
+        rows: Its own rows for the terminal.
+        further_impact: Sentences for the row "Also", on harm that is neither a violation nor a warning.
+        tested: Phrases for the row "Tested", which follow the number of failovers.
+        untested: (rank, phrase) for the row "Not tested", which shows the lowest rank. The core has 10 for failover,
+            20 for the main guarantees and lost writes, 30 for other guarantees, and 40 for scenarios.
+        figures: (rank, figure) for the top of the report. The core has 10 for lost writes, 20 for split brain, 30 for
+            outages, and 40 for the failovers.
+        release_option: Returns how to repeat the run with another release, or None if that is impossible.
+        narrative: Returns what to say about a run's folder or history instead of the usual conclusion, or None.
     """
 
-    def rows(self, verdict: Verdict) -> Iterable[TerminalRow]:
-        """Returns its own rows for the terminal."""
-        return ()
+    explanations: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    rows: Sequence[TerminalRow] = ()
+    further_impact: Sequence[str] = ()
+    tested: Sequence[str] = ()
+    untested: Sequence[tuple[int, str]] = ()
+    figures: Sequence[tuple[int, KeyFigure]] = ()
+    # These two are functions because they need the history, which most callers have not read.
+    release_option: Callable[[Timeline, ReleaseOption | None], ReleaseOption | None] = lambda timeline, usual: usual
+    narrative: Callable[[Path], Narrative | None] = lambda path: None
 
-    def further_impact(self, verdict: Verdict) -> Iterable[str]:
-        """Returns sentences for the row "Also", on harm that is neither a violation nor a warning."""
-        return ()
 
-    def tested(self, verdict: Verdict) -> Iterable[str]:
-        """Returns phrases for the row "Tested", which follow the number of failovers."""
-        return ()
-
-    def untested(self, verdict: Verdict) -> Iterable[tuple[int, str]]:
-        """Returns (rank, phrase) for what the run did not test. The row "Not tested" shows the lowest rank.
-
-        The core's ranks are 10 for failover, 20 for the main guarantees and lost writes, 30 for other guarantees, and
-        40 for scenarios.
-        """
-        return ()
-
-    def figures(self, verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterable[tuple[int, KeyFigure]]:
-        """Returns (rank, figure) for the top of the report, given all proven `findings`, worst first.
-
-        The core's ranks are 10 for lost writes, 20 for split brain, 30 for outages, and 40 for the failovers.
-        """
-        return ()
-
-    def release_option(self, timeline: Timeline, usual: ReleaseOption | None) -> ReleaseOption | None:
-        """Returns how to repeat the run with another release, or None if that is impossible."""
-        return usual
-
-    def narrative(self, path: Path, verdict: Verdict) -> Narrative | None:
-        """Returns what to say about a run's folder or history instead of the usual conclusion, or None."""
-        return None
+WordingSource = Callable[[Verdict], VerdictWording]
 
 
 class _HasWording(Protocol):
     @property
-    def wording(self) -> Loader[VerdictWording] | None:
+    def wording(self) -> Loader[WordingSource] | None:
         """The field of `onethrone.plugin.Reporting`, which the core cannot import."""
 
 
@@ -134,10 +125,10 @@ _REPORT: ExtensionPoint[_HasWording] = ExtensionPoint("report")
 
 
 def wordings_of(verdict: Verdict) -> list[VerdictWording]:
-    """Loads the wording of each plug-in that a run used."""
-    return [one.wording() for one in _REPORT.of(verdict.plugins) if one.wording]
+    """Returns what each plug-in that a run used says about its verdict."""
+    return [one.wording()(verdict) for one in _REPORT.of(verdict.plugins) if one.wording]
 
 
 def narrative_of(path: Path, verdict: Verdict) -> Narrative | None:
     """Returns the text with which a plug-in replaces the usual conclusion, or None if none does."""
-    return next(filter(None, (wording.narrative(path, verdict) for wording in wordings_of(verdict))), None)
+    return next(filter(None, (wording.narrative(path) for wording in wordings_of(verdict))), None)

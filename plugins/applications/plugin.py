@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.report.events.interface import EventSource
     from onethrone.harness.report.extension import PageExtension
-    from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.report.wording import WordingSource
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.runs.activity import Activity
@@ -106,10 +106,10 @@ def _regression_tests() -> RegressionTests:
     return ApplicationTests()
 
 
-def _wording() -> VerdictWording:
-    from onethrone.plugins.applications.report.verdict_wording import ApplicationWording
+def _wording() -> WordingSource:
+    from onethrone.plugins.applications.report.verdict_wording import wording
 
-    return ApplicationWording()
+    return wording
 
 
 _OPTIONS = OptionGroup(

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.harness.report.extension import (
-    PageExtension,
-    ReportedRun,
-)
+from onethrone.harness.report.extension import PageExtension, ReportedRun
 from onethrone.harness.report.section import PageFile, ReportSection
 
 

@@ -9,7 +9,7 @@ from onethrone.plugin import Plugin, Reporting
 if TYPE_CHECKING:
     from onethrone.checker.checks import Checks
     from onethrone.harness.report.extension import PageExtension
-    from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.report.wording import WordingSource
 
 
 def _checks() -> Checks:
@@ -18,10 +18,10 @@ def _checks() -> Checks:
     return SettingChecks()
 
 
-def _wording() -> VerdictWording:
-    from onethrone.plugins.failover_settings.verdict_wording import SettingWording
+def _wording() -> WordingSource:
+    from onethrone.plugins.failover_settings.verdict_wording import wording
 
-    return SettingWording()
+    return wording
 
 
 def _page() -> type[PageExtension]:

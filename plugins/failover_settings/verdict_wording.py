@@ -4,18 +4,12 @@ from __future__ import annotations
 
 from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.wording import (
-    TerminalRow,
-    VerdictWording,
-)
+from onethrone.harness.report.wording import TerminalRow, VerdictWording
 
 
-class SettingWording(VerdictWording):
-    """Adds the row "Settings"."""
-
-    def rows(self, verdict: Verdict) -> list[TerminalRow]:
-        """Returns the outcome of each setting that is on."""
-        return [TerminalRow("Settings", _describe_settings(verdict))]
+def wording(verdict: Verdict) -> VerdictWording:
+    """Adds the row "Settings", with the outcome of each setting that is on."""
+    return VerdictWording(rows=[TerminalRow("Settings", _describe_settings(verdict))])
 
 
 def _describe_settings(verdict: Verdict) -> list[str]:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.option_steps import OptionSteps
     from onethrone.harness.report.elections.leader_changes import ChangeFinder
     from onethrone.harness.report.extension import PageExtension
-    from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.report.wording import WordingSource
 
 
 def _command() -> object:
@@ -34,10 +34,10 @@ def _history() -> tuple[HistoryExtension, ...]:
     return EXTENSIONS
 
 
-def _wording() -> VerdictWording:
-    from onethrone.plugins.incidents.report.verdict_wording import IncidentWording
+def _wording() -> WordingSource:
+    from onethrone.plugins.incidents.report.verdict_wording import wording
 
-    return IncidentWording()
+    return wording
 
 
 def _copy_summary() -> object:

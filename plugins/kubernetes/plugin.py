@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from onethrone.harness.plan.rules import PlanRules
     from onethrone.harness.report.events.interface import EventSource
     from onethrone.harness.report.extension import PageExtension
-    from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.report.wording import WordingSource
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
     from onethrone.harness.results.timeline.timeline import TimelineTracker
@@ -116,10 +116,10 @@ def _regression_tests() -> RegressionTests:
     return KubernetesTests()
 
 
-def _wording() -> VerdictWording:
-    from onethrone.plugins.kubernetes.report.verdict_wording import PodWording
+def _wording() -> WordingSource:
+    from onethrone.plugins.kubernetes.report.verdict_wording import wording
 
-    return PodWording()
+    return wording
 
 
 def _image_command() -> object:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from onethrone.harness.report.elections.leader_changes import ChangeFinder
     from onethrone.harness.report.events.interface import EventSource
     from onethrone.harness.report.extension import PageExtension
-    from onethrone.harness.report.wording import VerdictWording
+    from onethrone.harness.report.wording import WordingSource
     from onethrone.harness.results.timeline.timeline import TimelineTracker
     from onethrone.harness.runs.activity import Activity
     from onethrone.harness.runs.live_view.status import ElectionStatus
@@ -91,10 +91,10 @@ def _bisect_subject() -> object:
     return CandidateLibrary()
 
 
-def _wording() -> VerdictWording:
-    from onethrone.plugins.leases.report.verdict_wording import LeaseWording
+def _wording() -> WordingSource:
+    from onethrone.plugins.leases.report.verdict_wording import wording
 
-    return LeaseWording()
+    return wording
 
 
 def _store_list() -> object:

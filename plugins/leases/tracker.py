@@ -40,10 +40,14 @@ class CandidateTracker(TimelineTracker, OutsideContenders):
         self.leaderships = LeaseLeaderships(lease_in(timeline) or LeaseTerms("none", 0, 0, 0))
         self.last_work_report: Op | None = None
 
-    def feed(self, op: Op, fields: dict[str, Any]) -> None:
-        """Passes a candidate's op on to `leaderships`."""
-        if op.process not in self.hosts:
-            return
+    def feed(self, op: Op, fields: dict[str, Any], events: list[Event]) -> None:
+        """Tells `leaderships` what the candidates reported, and what happened to them."""
+        if op.process in self.hosts:
+            self._feed_candidate(op, fields)
+        for event in events:
+            self._observe(op, event)
+
+    def _feed_candidate(self, op: Op, fields: dict[str, Any]) -> None:
         if op.f in _OP_TYPES:
             checked = msgspec.structs.replace(op, value=typed(fields, _OP_TYPES[op.f]))
             self.leaderships.add(checked, fields.get("last") is True)
@@ -52,7 +56,7 @@ class CandidateTracker(TimelineTracker, OutsideContenders):
         elif op.f == "recovered":
             self.leaderships.resume(str(op.process), op.time)
 
-    def observe(self, op: Op, event: Event) -> None:
+    def _observe(self, op: Op, event: Event) -> None:
         """Notes when a candidate goes down, and when its pause ends."""
         if isinstance(event, ServerTransition) and event.role == "down" and event.host in self.hosts:
             self.leaderships.stop(event.host)

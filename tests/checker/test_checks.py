@@ -62,12 +62,8 @@ class QueueChecks(Checks):
         return QueuePart(12)
 
 
-class QueueWording(VerdictWording):
-    def rows(self, verdict: Verdict) -> list[TerminalRow]:
-        return [TerminalRow("Queue", ["12 messages"])]
-
-    def untested(self, verdict: Verdict) -> list[tuple[int, str]]:
-        return [(1, "a full queue")]
+def queue_wording(verdict: Verdict) -> VerdictWording:
+    return VerdictWording(rows=[TerminalRow("Queue", ["12 messages"])], untested=[(1, "a full queue")])
 
 
 @pytest.fixture
@@ -78,7 +74,7 @@ def history(tmp_path: Path) -> Iterator[Path]:
     run["value"]["plugins"] = ["queue"]
     path.write_text(f"{json.dumps(run)}\n{rest}")
     with installed_plugins(
-        Plugin(name="queue", summary="", checks=(QueueChecks,), report=(Reporting(wording=QueueWording),))
+        Plugin(name="queue", summary="", checks=(QueueChecks,), report=(Reporting(wording=lambda: queue_wording),))
     ):
         yield path
 

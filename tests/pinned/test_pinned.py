@@ -205,7 +205,7 @@ def of_report(history: Path, verdict: Verdict, folder: Path) -> Digests:
     """What the page writes as words and tables, and the columns that its timeline draws."""
     # The snapshots cover the page's layout and its fixed wording.
     layout = ("sections", "labels", "legend", "election", "scripts", "styles")
-    data = {part: value for part, value in vars(report_data(history, verdict)).items() if part not in layout}
+    data = {part: value for part, value in report_data(history, verdict).variables().items() if part not in layout}
     if data["members"] is None:
         del data["members"]
     columns = data.pop("data")

@@ -37,7 +37,7 @@ from onethrone.checker.checks import checks_of
 from onethrone.checker.conclusions.fail_on import UNTESTED
 from onethrone.checker.conclusions.insufficient_testing import NO_CHANGE, NO_FAULT
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.model.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration
+from onethrone.checker.model.results import NOT_TESTED, UNCONFIRMED, Reason, format_duration, span_of
 from onethrone.checker.model.schema import OUT_OF_TIME, InvalidValue
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.jobs import coverage
@@ -226,7 +226,6 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     """
     from onethrone.harness.report.outputs.page import report_run, system_and_version
     from onethrone.harness.report.server_logs import baseline
-    from onethrone.harness.report.violations import span_of
 
     outcome.summary, outcome.words = verdict.summary, verdict.words
     with warn_on_error(f"{run}: cannot compute the run's coverage"):

@@ -16,6 +16,7 @@ from onethrone.checker.model.schema import Role
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.report.chart.health import health_data
 from onethrone.harness.report.chart.lanes import Lanes
+from onethrone.harness.report.columns import leader_row
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.faults import fault_data
 from onethrone.harness.report.formatting import US, compact, truncate, visible
@@ -119,19 +120,6 @@ def group_data(
         "lanes": lanes.columns(timeline, hosts),
         **leader_row(bars, outages),
         "connectivity": links,
-    }
-
-
-def leader_row(bars: Sequence[tuple[int | None, int, int, int]], outages: Sequence[tuple[int, int]]) -> Row:
-    """Returns the data for the timeline's leader row. Each bar is (epoch, lane, start, end) in nanoseconds."""
-    return {
-        "leaderships": {
-            "e": [-1 if epoch is None else epoch for epoch, _, _, _ in bars],
-            "h": [lane for _, lane, _, _ in bars],
-            "a": [since // US for _, _, since, _ in bars],
-            "b": [until // US for _, _, _, until in bars],
-        },
-        "outages": [[since // US, until // US] for since, until in outages],
     }
 
 

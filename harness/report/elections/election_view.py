@@ -42,7 +42,7 @@ from onethrone.harness.report.election_text import (
     quote_of,
     quote_reason,
 )
-from onethrone.harness.report.events.window import outage_record
+from onethrone.harness.report.events.interface import outage_record
 from onethrone.harness.report.formatting import duration, timestamp, visible
 from onethrone.harness.report.outages import OutageAnalyzer
 from onethrone.harness.report.server_logs.logs import ServerLogs

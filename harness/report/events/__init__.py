@@ -3,6 +3,7 @@
     interface     `RunEvent`, and the `EventSource` through which a feature contributes events
     sources       the core's sources, and those of a run's plug-ins
     evidence      the parts of a history that the sources read
+    phrases       the wording that several sources share
     window        the period that an explanation covers
     grouping      fits any number of events into a few lines, without omitting one
     log_differences   what the logs say only during a finding, and what they fail to say

@@ -7,7 +7,6 @@ No event counts lost writes. That is up to the checker's message.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from onethrone.checker.facts.clients import BUILT_IN
@@ -16,14 +15,13 @@ from onethrone.checker.history.custom import PREFIX, is_custom
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
-from onethrone.harness.report.formatting import compact, in_quotes, truncate
+from onethrone.harness.report.events.phrases import describe_request, most_common_error
+from onethrone.harness.report.formatting import compact, truncate
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.nemesis.formatting import join_names
 
 VALUE_MAX = 60
 """Maximum length of a quoted value."""
-REPEATS_MIN = 3
-"""How often an error must occur to be mentioned."""
 
 
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
@@ -69,34 +67,6 @@ def _whereabouts(write: Op, final: Sequence[Op]) -> str:
     holders = sorted(host for host, op in reads.items() if _has(op, write))
     text = f"It is missing from the final read on {join_names(sorted(reads.keys() - holders))}"
     return f"{text}, but {join_names(holders)} {'has' if len(holders) == 1 else 'have'} it" if holders else text
-
-
-def most_common_error(failed: Sequence[Op], finding: ViolationRecord) -> Iterator[RunEvent]:
-    """Yields an event for the most common error among the `failed` requests during a finding, if it recurs."""
-    if finding.since is None or finding.until is None:
-        return
-    during = [op for op in failed if op.error and finding.since <= op.time <= finding.until]
-    for error, count in Counter(op.error for op in during).most_common(1):
-        if count >= REPEATS_MIN:
-            same = [op for op in during if op.error == error]
-            text = f"requests to {join_names(sorted(set(map(_receiver, same))))} keep failing with"
-            yield RunEvent(same[0].time, f"{text} {in_quotes(str(error))}", "error", ops=(same[0].index,))
-
-
-def _receiver(op: Op) -> str:
-    """Returns the server that a request went to, or else the service that it went through."""
-    return op.server or op.via or "the cluster"
-
-
-def describe_request(op: Op, name: str, verb: str = "answers") -> str:
-    """Describes one step of the request `name`, such as "the write 7". `verb` is what its receiver does on success."""
-    receiver, error = _receiver(op), f" ({in_quotes(op.error)})" if op.error else ""
-    return {
-        "invoke": f"a client sends {name} to {receiver}",
-        "ok": f"{receiver} {verb} {name}",
-        "fail": f"the client reports that {name} to {receiver} definitely failed{error}",
-        "info": f"{name} to {receiver} has an unknown outcome{error}",
-    }[op.type]
 
 
 def describe_other_request(op: Op) -> str:

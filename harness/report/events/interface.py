@@ -22,6 +22,9 @@ from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.results.timeline.timeline import Timeline
 
+SLACK_NS = 100_000_000
+"""Two events that are this close may have happened in either order."""
+
 
 class RunEvent(NamedTuple):
     """Something that the history shows. Times are in nanoseconds since the run began."""
@@ -69,3 +72,8 @@ class EventSource:
 def event_of(op: Op, predicate: str, noun: str, is_major: bool = False) -> RunEvent:
     """Returns the event that the host which reported `op` does what `predicate` says."""
     return RunEvent(op.time, predicate, noun, (str(op.process),), (op.index,), is_predicate=True, is_major=is_major)
+
+
+def outage_record(message: str, since: int, until: int, group: str | None = None) -> ViolationRecord:
+    """Returns an outage that violates no guarantee in the form of a finding, so that it is explained like one."""
+    return ViolationRecord("", message, [], [], [], until, since, until, group=group, level="statistic")

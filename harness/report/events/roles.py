@@ -18,6 +18,7 @@ from onethrone.checker.model.schema import Granted, Stopped, Stored
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.faults import prompt_exits
 from onethrone.harness.report.events.interface import EventSource, RunEvent, event_of
+from onethrone.harness.report.events.phrases import describe_exit
 from onethrone.harness.report.formatting import as_dict, in_quotes
 from onethrone.harness.results.timeline.leaders import Leadership
 from onethrone.harness.results.timeline.timeline import Timeline
@@ -136,15 +137,6 @@ def _regressions(states: Sequence[ServerTransition], timeline: Timeline) -> Iter
             if value < old:
                 text = f"reports {template.format(value)} after a restart, down from {template.format(old)}"
                 yield RunEvent(state.time, text, "state rollback", (state.host,), (state.op,), True, is_major=True)
-
-
-def describe_exit(stopped: Stopped) -> str:
-    """Returns a predicate that says how a process ended, and quotes its last output."""
-    # An indented line is a stack frame, which says nothing without the rest of its trace.
-    others = [line for line in stopped.last_lines[1:] if not line[:1].isspace()]
-    output = [str(stopped.reason)] if stopped.reason else [*stopped.last_lines[:1], *others[-1:]]
-    quotes = dict.fromkeys(in_quotes(log_layout.message(line)) for line in output)
-    return stopped.describe() + (f": {', '.join(quotes)}" if quotes else "")
 
 
 def _describe_stop(op: Op) -> str:

@@ -8,7 +8,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.model.schema import HealthOp, ServiceEvent
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
-from onethrone.harness.report.events.roles import describe_exit
+from onethrone.harness.report.events.phrases import describe_exit
 from onethrone.harness.report.formatting import as_dict
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.timeline.transitions import typed

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.report.events.evidence import RunEvidence
-from onethrone.harness.report.events.interface import RunEvent
+from onethrone.harness.report.events.interface import SLACK_NS, RunEvent
 from onethrone.harness.results.timeline.timeline import Timeline
 
 SUSPECTS_MAX = 2
@@ -25,8 +25,6 @@ SUSPECTS_MAX = 2
 RECENT_NS = 120 * 10**9
 AFTERMATH_NS = 300_000_000
 """The checker ends a period as early as the history allows, so the event that ends it may come this much later."""
-SLACK_NS = 100_000_000
-"""Two events that are this close may have happened in either order."""
 
 
 class ExplainedPeriod(NamedTuple):
@@ -40,11 +38,6 @@ class ExplainedPeriod(NamedTuple):
     """When the harm was done, which may be long before a final read discovers it."""
     near_since: int
     """The start of the last series of faults before the first of the `moments`."""
-
-
-def outage_record(message: str, since: int, until: int, group: str | None = None) -> ViolationRecord:
-    """Returns an outage that violates no guarantee in the form of a finding, so that it is explained like one."""
-    return ViolationRecord("", message, [], [], [], until, since, until, group=group, level="statistic")
 
 
 def window_of(evidence: RunEvidence, finding: ViolationRecord, about: Sequence[RunEvent]) -> ExplainedPeriod:

@@ -25,9 +25,7 @@ from onethrone.checker.violations.impact import describe_causes, worst_first
 from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.next_steps import make_briefing
 from onethrone.harness.report.outputs.markdown import status_of
-from onethrone.harness.report.wording import (
-    narrative_of,
-)
+from onethrone.harness.report.wording import narrative_of
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import report_path, rerun_command

@@ -22,13 +22,13 @@ from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import Explanation
-from onethrone.harness.report.extension import page_extensions
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
 from onethrone.harness.report.outputs.page import start_time, system_and_version
 from onethrone.harness.report.section import ReportSection, TableBlock, TimeLink
 from onethrone.harness.report.server_logs.logs import LogLine
 from onethrone.harness.report.view import RunView
 from onethrone.harness.report.violations import ImpactCard, NotedGroup
+from onethrone.harness.report.wording import narrative_of
 from onethrone.harness.results import packed_run, version
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import rerun_command
@@ -57,10 +57,10 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
         *_finding(view),
         *_commands(path, verdict),
         *_log_lines(view.explanation_log, verdict.election.contender),
-        *_findings("Violations", view.violated),
-        *_findings("Warnings", view.warned),
+        *_findings("Violations", view.findings.violated),
+        *_findings("Warnings", view.findings.warned),
         *_members(view),
-        *_noted(view.noted),
+        *_noted(view.findings.noted),
         *_fault_impact(verdict),
         "### Setup",
         _table((name, value) for name, value in _set_up(path, system, verdict, view) if value),
@@ -80,7 +80,7 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
     if verdict.valid is False:
         word = "failed"
     elif verdict.valid is True and not failure:
-        word = view.verdict["word"]
+        word = view.header.verdict["word"]
     else:
         word = "inconclusive"
     explanation = list(_explanation(view.opening)) if verdict.findings else []
@@ -104,7 +104,8 @@ def run_summary(path: Path, verdict: Verdict, failure: str = "") -> str:
 
 
 def _replacement(path: Path, verdict: Verdict) -> str | None:
-    return next(filter(None, (extension.markdown() for extension in page_extensions(path, verdict))), None)
+    narrative = narrative_of(path, verdict)
+    return narrative.markdown() if narrative else None
 
 
 def _worst_gap(verdict: Verdict) -> str:
@@ -142,8 +143,8 @@ def _headline(system: str, verdict: Verdict, view: RunView) -> Iterator[str]:
     subject = f"{system}: " if system else ""
     if impact:
         yield f"## {text(subject + impact[0])}"
-        yield text(" ".join([*impact[1:], view.unharmed]))
-    elif reason_groups := view.reason_groups:
+        yield text(" ".join([*impact[1:], view.header.unharmed]))
+    elif reason_groups := view.header.reason_groups:
         yield f"## {text(f'{subject}INCONCLUSIVE: {reason_groups[0].title}')}"
         yield "\n".join(f"- {text(message)}" for group in reason_groups for message in group.messages)
     elif warnings := verdict.warning_impact:

@@ -148,13 +148,13 @@ def render(
             for step in view.next_steps
         ],
         "where_to_run": visible(where_to_run(Path(view.folder))),
-        "favicon": _favicon(view.verdict["status"]),
+        "favicon": _favicon(view.header.verdict["status"]),
         "started": started,
         "program": version.full(),
         "folder_url": folder_url,
         "campaign_url": campaign_url,
     }
-    return _PAGE.render(vars(view) | context, _script(view.scripts), view.styles)
+    return _PAGE.render(view.variables() | context, _script(view.scripts), view.styles)
 
 
 def _favicon(outcome: str) -> str:

@@ -237,15 +237,16 @@ class TimelineTracker:
     def __init__(self, timeline: Timeline) -> None:
         self.timeline = timeline
 
-    def feed(self, op: Op, fields: dict[str, Any]) -> None:
-        """Sees each op that is not a client's, before the timeline does. `fields` is the op's unvalidated value.
+    def feed(self, op: Op, fields: dict[str, Any], events: list[Event]) -> None:
+        """Sees each op that is not a client's, once the timeline has applied it.
+
+        Args:
+            fields: The op's unvalidated value.
+            events: The changes that the op made to the timeline.
 
         Raises:
-            msgspec.ValidationError: The op is malformed. The timeline then ignores it.
+            msgspec.ValidationError: One of the plug-in's own ops is malformed. The timeline then ignores it.
         """
-
-    def observe(self, op: Op, event: Event) -> None:
-        """Sees each change that an op made to the timeline."""
 
     def was_asked_to_stop(self, host: str, time: int) -> bool:
         """Returns True if something other than a fault had asked a server to stop, so that its exit is no crash."""
@@ -419,22 +420,19 @@ class Timeline:
             return []
         fields = op.value if isinstance(op.value, dict) else {}
         try:
-            for tracker in self.trackers:
-                tracker.feed(op, fields)
             if op.process == "controller":
                 events = self._feed_controller(op, fields)
             elif op.process == "nemesis":
                 events = self._feed_nemesis(op, fields)
             else:
                 events = self._feed_server(op.process, op, fields)
+            for tracker in self.trackers:
+                tracker.feed(op, fields, events)
         except msgspec.ValidationError:
             return []
         if self.membership_history.membership.has_undecided:
             running = [host for host, state in self.leaders.latest.items() if state.role != "down"]
             events += self.membership_history.decide(op.time, running)
-        for tracker in self.trackers:
-            for event in events:
-                tracker.observe(op, event)
         return events
 
     def hold_service(self, op: Op, host: str, why: str | None) -> None:

@@ -17,7 +17,6 @@ class ApplicationVerdict(VerdictPart):
 
     follows: ClassVar[str] = "policy_options"
     has_own_subject: ClassVar[bool] = True
-    is_brief: ClassVar[bool] = True
 
     applications: list[ApplicationSummary] = msgspec.field(default_factory=list)
     """The downtime, lost writes and duplicate writes of each of the user's applications."""

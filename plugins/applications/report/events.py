@@ -9,10 +9,9 @@ from itertools import islice
 from onethrone.checker.history import Op
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.events.clients import describe_request, most_common_error
 from onethrone.harness.report.events.evidence import RunEvidence
-from onethrone.harness.report.events.interface import EventSource, RunEvent
-from onethrone.harness.report.events.window import SLACK_NS, outage_record
+from onethrone.harness.report.events.interface import SLACK_NS, EventSource, RunEvent, outage_record
+from onethrone.harness.report.events.phrases import describe_request, most_common_error
 from onethrone.harness.report.formatting import in_quotes
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.ops import (

@@ -10,12 +10,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.extension import (
-    LeaderAccount,
-    PageExtension,
-    ReportedRun,
-    TimelineLayer,
-)
+from onethrone.harness.report.extension import LeaderAccount, PageExtension, ReportedRun, TimelineLayer
 from onethrone.harness.report.formatting import duration, timestamp
 from onethrone.harness.report.outputs.markdown import markdown_table, text
 from onethrone.harness.report.page_labels import PageLabels

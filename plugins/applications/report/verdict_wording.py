@@ -6,15 +6,11 @@ from collections.abc import Iterator, Sequence
 
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.figures import loss_figure, other_writers
+from onethrone.harness.report.figures import loss_figure, other_writers, proven_findings
 from onethrone.harness.report.formatting import duration, visible
-from onethrone.harness.report.violations import mark_of
-from onethrone.harness.report.wording import (
-    KeyFigure,
-    TerminalRow,
-    VerdictWording,
-)
+from onethrone.harness.report.wording import KeyFigure, TerminalRow, VerdictWording
 from onethrone.plugins.applications.checker import downtime_text
+from onethrone.plugins.applications.checker.application_writes import DUPLICATE_WRITE
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
@@ -32,32 +28,34 @@ _EXPLANATIONS = {
 }
 
 
-class ApplicationWording(VerdictWording):
+def wording(verdict: Verdict) -> VerdictWording:
     """Puts the downtime and the writes of the applications ahead of the cluster's."""
+    # Most stacks rule out some scenario for clients, so that alone must not hide more important gaps.
+    rank = 15 if any(one.name in verdict.missed_scenarios for one in CLIENT_BASIC) else 35
+    return VerdictWording(
+        explanations=_EXPLANATIONS,
+        rows=_rows(verdict),
+        untested=[(rank, phrase) for phrase in _untested_client_scenarios(verdict)],
+        figures=list(_figures(verdict, proven_findings(verdict))),
+    )
 
-    explanations = _EXPLANATIONS
 
-    def rows(self, verdict: Verdict) -> list[TerminalRow]:
-        """Returns the notable outages and the requests of each application, whatever the verdict."""
-        summaries, cluster = summaries_of(verdict), verdict.cluster_under_test
-        downtime = [clause for one in summaries for clause in downtime_text.describe_downtime(one, cluster)]
-        requests = [downtime_text.describe_requests(one) for one in summaries]
-        return [TerminalRow("Downtime", downtime, before="Outage"), TerminalRow("Requests", requests, before="Outage")]
+def _rows(verdict: Verdict) -> list[TerminalRow]:
+    """Returns the notable outages and the requests of each application, whatever the verdict."""
+    summaries, cluster = summaries_of(verdict), verdict.cluster_under_test
+    downtime = [clause for one in summaries for clause in downtime_text.describe_downtime(one, cluster)]
+    requests = [downtime_text.describe_requests(one) for one in summaries]
+    return [TerminalRow("Downtime", downtime, before="Outage"), TerminalRow("Requests", requests, before="Outage")]
 
-    def untested(self, verdict: Verdict) -> list[tuple[int, str]]:
-        """Names the scenarios for clients that the run did not cover."""
-        # Most stacks rule out some scenario for clients, so that alone must not hide more important gaps.
-        rank = 15 if any(one.name in verdict.missed_scenarios for one in CLIENT_BASIC) else 35
-        return [(rank, phrase) for phrase in _untested_client_scenarios(verdict)]
 
-    def figures(self, verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[tuple[int, KeyFigure]]:
-        """Yields the applications' downtime, and their lost and duplicated writes, even if there are none."""
-        yield from ((1, figure) for figure in _downtime(verdict, findings))
-        for counts in other_writers(verdict):
-            label = f"writes to {visible(counts.writer)} lost"
-            yield 5, loss_figure(verdict, counts, findings, label)._replace(link="applications")
-        if duplicates := _duplicates(verdict, findings):
-            yield 15, duplicates
+def _figures(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[tuple[int, KeyFigure]]:
+    """Yields the applications' downtime, and their lost and duplicated writes, even if there are none."""
+    yield from ((1, figure) for figure in _downtime(verdict, findings))
+    for counts in other_writers(verdict):
+        label = f"writes to {visible(counts.writer)} lost"
+        yield 5, loss_figure(verdict, counts, findings, label)._replace(link="applications")
+    if duplicates := _duplicates(verdict, findings):
+        yield 15, duplicates
 
 
 def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
@@ -100,7 +98,7 @@ def _duplicates(verdict: Verdict, findings: Sequence[ViolationRecord]) -> KeyFig
         return None
     duplicated = sum(application.duplicated or 0 for application in counted)
     figure = KeyFigure(f"{duplicated:,}", f"writes to {_name(counted)} duplicated", link="applications")
-    worst = next((finding for finding in findings if mark_of(finding) == "duplicated" and finding.spans), None)
+    worst = next((one for one in findings if one.service and one.code == DUPLICATE_WRITE.code and one.spans), None)
     return figure._replace(span=worst.spans[0], level=worst.level) if worst else figure
 
 

@@ -26,7 +26,6 @@ from onethrone.plugins.incidents.analysis import summarize
 from onethrone.plugins.incidents.imported import imported_of
 from onethrone.plugins.incidents.report import page_data
 from onethrone.plugins.incidents.report.comparison import SequenceComparison, compare_run_folder
-from onethrone.plugins.incidents.report.markdown import incident_markdown
 from onethrone.plugins.incidents.report.view import IncidentView, incident_view
 
 
@@ -105,10 +104,6 @@ class IncidentPage(PageExtension):
             shows_quorum=False,
             shows_server_ids=False,
         )
-
-    def markdown(self) -> str | None:
-        """Returns what imported logs show."""
-        return incident_markdown(self.history, self.verdict, self._incident) if self._incident else None
 
     def remark(self) -> RunRemark | None:
         """Compares a run with the incident that it repeats."""

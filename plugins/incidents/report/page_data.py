@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from onethrone.harness.report.chart.drawing import leader_row
+from onethrone.harness.report.columns import leader_row
 from onethrone.harness.report.formatting import US
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.incidents.analysis.summary_file import Incident, Leader, LeaderGap

@@ -9,16 +9,14 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.wording import (
-    Narrative,
-    NextStep,
-    VerdictWording,
-)
+from onethrone.harness.report.wording import Narrative, NextStep, VerdictWording
 from onethrone.harness.results.run_op import run_of
 from onethrone.plugins.incidents.analysis import summarize
 from onethrone.plugins.incidents.imported import imported_of
 from onethrone.plugins.incidents.report import terminal_text
+from onethrone.plugins.incidents.report.markdown import incident_markdown
 from onethrone.plugins.incidents.report.next_steps import steps_after_import
+from onethrone.plugins.incidents.report.view import incident_view
 
 _EXPLANATIONS = {
     "faults-unknown": (
@@ -32,15 +30,14 @@ _EXPLANATIONS = {
 }
 
 
-class IncidentWording(VerdictWording):
-    """Imported logs can never pass, so their verdict says little."""
+def wording(verdict: Verdict) -> VerdictWording:
+    """Replaces the conclusion: imported logs can never pass, so their verdict says little."""
+    return VerdictWording(explanations=_EXPLANATIONS, narrative=lambda path: _narrative(path, verdict))
 
-    explanations = _EXPLANATIONS
 
-    def narrative(self, path: Path, verdict: Verdict) -> Narrative | None:
-        """Returns the account of the incident, or None if the history was not imported."""
-        run = run_of(path)
-        return _IncidentNarrative(path, verdict) if run and imported_of(run) else None
+def _narrative(path: Path, verdict: Verdict) -> Narrative | None:
+    run = run_of(path)
+    return _IncidentNarrative(path, verdict) if run and imported_of(run) else None
 
 
 @dataclass(frozen=True)
@@ -55,6 +52,11 @@ class _IncidentNarrative(Narrative):
     def json_keys(self) -> Mapping[str, object]:
         """Returns the summary of the incident."""
         return {"incident": msgspec.to_builtins(summarize.summarize_history(self.path))}
+
+    def markdown(self) -> str | None:
+        """Returns what the logs show."""
+        view = incident_view(self.path, self.verdict)
+        return incident_markdown(self.path, self.verdict, view) if view else None
 
     def next_steps(self) -> list[NextStep]:
         """Returns the commands that replay or share the incident."""

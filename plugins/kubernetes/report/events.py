@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
-from onethrone.harness.report.events.roles import describe_exit
+from onethrone.harness.report.events.phrases import describe_exit
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.nemesis.formatting import join_names
 from onethrone.plugins.kubernetes.checker.kubelet_op import TEMPORARY_VOLUMES, KubeletOp

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from onethrone.harness.report.extension import (
-    PageExtension,
-    ReportedRun,
-    TimelineLayer,
-)
+from onethrone.harness.report.extension import PageExtension, ReportedRun, TimelineLayer
 from onethrone.harness.report.page_labels import PageLabels
 from onethrone.plugins.kubernetes.report.chart import pod_data, pod_notes
 from onethrone.plugins.kubernetes.report.tracker import kubelet_ops

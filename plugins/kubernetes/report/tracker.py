@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.harness.results.timeline.timeline import Timeline, TimelineTracker
+from onethrone.harness.results.timeline.timeline import Event, Timeline, TimelineTracker
 from onethrone.harness.results.timeline.transitions import typed
 from onethrone.plugins.kubernetes.checker.kubelet_op import KubeletOp
 
@@ -19,7 +19,7 @@ class KubeletTracker(TimelineTracker):
         super().__init__(timeline)
         self.ops: list[Op] = []
 
-    def feed(self, op: Op, fields: dict[str, Any]) -> None:
+    def feed(self, op: Op, fields: dict[str, Any], events: list[Event]) -> None:
         """Keeps a `kubelet` op, and shows a coordinator as down while its container is not running."""
         if (op.process, op.f) != ("controller", "kubelet"):
             return

@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.wording import (
-    ReleaseOption,
-    TerminalRow,
-    VerdictWording,
-)
-from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.report.wording import TerminalRow, VerdictWording
 from onethrone.plugins.kubernetes.checker.verdict_part import pod_summary_of
 from onethrone.plugins.kubernetes.nemesis.pod_scenarios import POD_SCENARIOS
 
@@ -31,21 +26,14 @@ _EXPLANATIONS = {
 }
 
 
-class PodWording(VerdictWording):
+def wording(verdict: Verdict) -> VerdictWording:
     """Adds the row "Kubernetes", and advice on pods and probes."""
-
-    explanations = _EXPLANATIONS
-
-    def rows(self, verdict: Verdict) -> list[TerminalRow]:
-        """Returns what Kubernetes did to the pods."""
-        return [TerminalRow("Kubernetes", pod_summary_of(verdict))]
-
-    def untested(self, verdict: Verdict) -> list[tuple[int, str]]:
-        """Names the scenarios for pods that the run did not cover."""
-        return [(25, phrase) for phrase in _untested_pod_scenarios(verdict.missed_scenarios)]
-
-    def release_option(self, timeline: Timeline, usual: ReleaseOption | None) -> None:
-        """Rules out other releases, because the user's images decide what runs."""
+    return VerdictWording(
+        explanations=_EXPLANATIONS,
+        rows=[TerminalRow("Kubernetes", pod_summary_of(verdict))],
+        untested=[(25, phrase) for phrase in _untested_pod_scenarios(verdict.missed_scenarios)],
+        release_option=lambda timeline, usual: None,  # the user's images decide what runs
+    )
 
 
 def _untested_pod_scenarios(scenarios: list[str]) -> Iterator[str]:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
-from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.model.results import ViolationRecord, span_of
 from onethrone.checker.text.plural import plural
 from onethrone.harness.report.changes.record import CAUSES
 from onethrone.harness.report.changes.table import (
@@ -18,11 +18,10 @@ from onethrone.harness.report.changes.table import (
     most_important,
     summarize_causes,
 )
-from onethrone.harness.report.chart.drawing import leader_row
-from onethrone.harness.report.events.window import outage_record
+from onethrone.harness.report.columns import leader_row
+from onethrone.harness.report.events.interface import outage_record
 from onethrone.harness.report.faults import fault_name
 from onethrone.harness.report.formatting import US, duration, sentence, timestamp, visible
-from onethrone.harness.report.violations import span_of
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.leases.checker.mutual_exclusion import describe_spans
 from onethrone.plugins.leases.checker.run_part import LeaseTerms

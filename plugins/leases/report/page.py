@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from onethrone.harness.report.extension import (
-    LeaderAccount,
-    PageExtension,
-    ReportedRun,
-    TimelineLayer,
-)
+from onethrone.harness.report.extension import LeaderAccount, PageExtension, ReportedRun, TimelineLayer
 from onethrone.harness.report.page_labels import PageLabels
 from onethrone.harness.report.section import PageFile
 from onethrone.plugins.leases.report.lease_view import LeaseView, lease_view

@@ -7,10 +7,7 @@ from collections.abc import Iterator
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import impact_of
-from onethrone.harness.report.wording import (
-    ReleaseOption,
-    VerdictWording,
-)
+from onethrone.harness.report.wording import ReleaseOption, VerdictWording
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.leases.checker.checks import allowed_overlaps
 from onethrone.plugins.leases.checker.run_part import libraries_of
@@ -70,23 +67,30 @@ _EXPLANATIONS = {
 }
 
 
-class LeaseWording(VerdictWording):
+def wording(verdict: Verdict) -> VerdictWording:
     """Words the advice in terms of candidates, and mentions harmless overlaps."""
+    return VerdictWording(
+        explanations=_EXPLANATIONS,
+        further_impact=list(_fenced_overlaps(verdict)),
+        tested=list(_store_failovers(verdict)),
+        release_option=_release_option,
+    )
 
-    explanations = _EXPLANATIONS
 
-    def further_impact(self, verdict: Verdict) -> Iterator[str]:
-        """Yields a sentence on the overlaps that fencing makes harmless."""
-        fenced = [overlap for overlap in allowed_overlaps(verdict) if overlap.level == "statistic"]
-        for impact in impact_of(fenced, verdict.results, verdict.words):
-            yield f"{impact.brief} That is harmless if the protected resource checks the fencing token."
+def _fenced_overlaps(verdict: Verdict) -> Iterator[str]:
+    """Yields a sentence on the overlaps that fencing makes harmless."""
+    fenced = [overlap for overlap in allowed_overlaps(verdict) if overlap.level == "statistic"]
+    for impact in impact_of(fenced, verdict.results, verdict.words):
+        yield f"{impact.brief} That is harmless if the protected resource checks the fencing token."
 
-    def tested(self, verdict: Verdict) -> Iterator[str]:
-        """Yields the number of times that the lock service failed over."""
-        if store_failovers := sum(result.stats.get("store_failovers", 0) for result in verdict.results):
-            yield f"{plural(store_failovers, 'failover')} of the lock service"
 
-    def release_option(self, timeline: Timeline, usual: ReleaseOption | None) -> ReleaseOption | None:
-        """Selects the release of the candidates' library, if the run's version is that of a library."""
-        is_library = timeline.run is not None and timeline.version in libraries_of(timeline.run).values()
-        return ReleaseOption("--set", "version=") if is_library else usual
+def _store_failovers(verdict: Verdict) -> Iterator[str]:
+    """Yields the number of times that the lock service failed over."""
+    if store_failovers := sum(result.stats.get("store_failovers", 0) for result in verdict.results):
+        yield f"{plural(store_failovers, 'failover')} of the lock service"
+
+
+def _release_option(timeline: Timeline, usual: ReleaseOption | None) -> ReleaseOption | None:
+    """Selects the release of the candidates' library, if the run's version is that of a library."""
+    is_library = timeline.run is not None and timeline.version in libraries_of(timeline.run).values()
+    return ReleaseOption("--set", "version=") if is_library else usual

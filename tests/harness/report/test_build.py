@@ -208,7 +208,7 @@ def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> RunView:
 
 
 def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_leader: RunView) -> None:
-    (row,) = silent_leader.violated[0].rows
+    (row,) = silent_leader.findings.violated[0].rows
     violation = row.violation
     (drawn,) = silent_leader.data["violations"]
     assert violation.since is not None
@@ -219,14 +219,14 @@ def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_l
     )
     assert [line.time for line in row.explanation.lines if "deadline passes" in line.text] == [violation.time]
     assert "f2" in row.explanation.faults, "the pause of the leader"
-    [span] = [one.span for one in silent_leader.figures if one.label == "longest time without a leader"]
+    [span] = [one.span for one in silent_leader.header.figures if one.label == "longest time without a leader"]
     assert span
     since, until = span
     assert until - since == pytest.approx(violation.until - violation.since, abs=1e6)
 
 
 def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader: RunView) -> None:
-    (row,) = silent_leader.violated[0].rows
+    (row,) = silent_leader.findings.violated[0].rows
     violation = row.violation
     lost = row.undelivered
     assert lost is not None
@@ -263,7 +263,7 @@ def test_violated_safety_is_shown_before_violated_liveness_whichever_came_first(
         ViolationRecord("unique-leader", "m", [0], [], [], 20 * S),
     )
     view = view_of(a_minute(), tmp_path, verdict_with(earlier, later))
-    assert [card.guarantee for card in view.violated] == ["unique-leader", "convergence"]
+    assert [card.guarantee for card in view.findings.violated] == ["unique-leader", "convergence"]
     assert [(v["n"], v["guarantee"]) for v in view.data["violations"]] == [(1, "unique-leader"), (2, "convergence")]
 
 
@@ -334,9 +334,9 @@ def test_a_guarantee_that_is_not_checked_is_not_violated(tmp_path: Path) -> None
     verdict = verdict_with()
     verdict.results = [Result("evidence", True, checked=False, noted=[finding])]
     view = view_of(builder, tmp_path, verdict)
-    assert (view.violated, view.violation_count) == ([], 0)
-    assert view.guarantees[0]["status"] == "not enforced"
-    assert view.noted == []
+    assert (view.findings.violated, view.findings.violation_count) == ([], 0)
+    assert view.findings.guarantees[0]["status"] == "not enforced"
+    assert view.findings.noted == []
 
 
 def test_where_servers_are_of_several_systems_each_lane_says_which(tmp_path: Path) -> None:

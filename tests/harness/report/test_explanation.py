@@ -13,7 +13,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
 from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.grouping import LINES_MAX
-from onethrone.harness.report.events.window import outage_record
+from onethrone.harness.report.events.interface import outage_record
 from onethrone.harness.report.explanation import Explanation, explain_violation, explanation_of
 from onethrone.harness.report.faults import describe_isolation
 from onethrone.harness.report.formatting import in_quotes

@@ -91,7 +91,7 @@ def paused_longer_than_any_election(folder: Path) -> Path:
 def test_the_chart_and_the_explanation_agree_on_the_longest_outage(tmp_path: Path) -> None:
     path = paused_longer_than_any_election(tmp_path)
     page = build(path, check(path))
-    [longest] = [figure.value for figure in page.figures if figure.label == "longest time without a leader"]
+    [longest] = [figure.value for figure in page.header.figures if figure.label == "longest time without a leader"]
     assert longest.startswith("4.")
     assert page.elections
     assert page.elections.chart
@@ -118,8 +118,8 @@ def test_each_quantity_has_one_value(name: str) -> None:
     page, terminal = build(path, verdict), conclusion(path, verdict, with_explanation=False)
     text = visible_text(render(page, ""))
 
-    stats = [stat for guarantee in page.guarantees for stat in guarantee["stats"]]
-    for figure in page.figures:
+    stats = [stat for guarantee in page.findings.guarantees for stat in guarantee["stats"]]
+    for figure in page.header.figures:
         assert {value for label, value in stats if label == figure.label} <= {figure.value}
     for length in re.findall(r"\d+\.\d s", terminal):
         assert length in text
@@ -134,8 +134,8 @@ def test_each_quantity_has_one_value(name: str) -> None:
 def test_a_figure_is_that_of_the_headline_even_if_an_allowed_overlap_was_longer(tmp_path: Path) -> None:
     script = lease_scripts.limit().isolate("n3", 60, 75).works("n4", 70, 72, 3)
     page = build(script.write(tmp_path), check(tmp_path))
-    figure = page.figures[0]
-    assert f"both leader for {figure.value}" in page.impact[0].text
+    figure = page.header.figures[0]
+    assert f"both leader for {figure.value}" in page.header.impact[0].text
     assert figure.note == "not counting a case of 3.8 s, which is not a violation"
 
 

@@ -98,7 +98,7 @@ def test_an_inconclusive_verdict_says_who_has_not_listed_the_change(tmp_path: Pa
     builder.change("f1", "remove", "n3", at=4)
     builder.lists("n1", "n1 n2", at=5)
     view = view_of(builder, tmp_path)
-    assert view.reason_groups[0].title == "A membership change was still pending at the end of the run."
+    assert view.header.reason_groups[0].title == "A membership change was still pending at the end of the run."
     assert view.members
     assert view.members.rows[0].outcome == "Pending: n2 did not report the new membership."
 

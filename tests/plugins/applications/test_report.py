@@ -77,7 +77,7 @@ def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_pa
     assert WORST_FAILOVER in run_markdown(tmp_path, verdict)
     assert WORST_FAILOVER in run_junit(tmp_path, verdict).decode()
     view = build(tmp_path, verdict)
-    assert [figure.value for figure in view.figures[:3]] == ["10.0 s", "0 of 250", "0"]
+    assert [figure.value for figure in view.header.figures[:3]] == ["10.0 s", "0 of 250", "0"]
     assert view.opening.why.startswith("api was down for 10.0 s")
     assert READ_ONLY in view.opening.why
     totals = totals_of(summaries_of(verdict)[0])

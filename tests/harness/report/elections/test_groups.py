@@ -50,7 +50,7 @@ def test_the_timeline_shows_the_violation_at_the_top_and_other_groups_are_explai
     builder = together(late=led(("n2", 1, 6.0)), twice=twice)
 
     def cause(view: RunView) -> str:
-        (waited,) = (card for card in view.violated if card.guarantee == "convergence")
+        (waited,) = (card for card in view.findings.violated if card.guarantee == "convergence")
         return str(waited.rows[0].explanation.why)
 
     view = view_of(builder, tmp_path)
