@@ -111,7 +111,7 @@ def outcomes(cases: dict[str, Case]) -> dict[str, str]:
 # ---- without a cluster -----------------------------------------------------------------------------------------------
 
 
-def test_a_suite_that_does_not_use_the_plug_in_loads_one_module_and_keeps_its_own_fixture(project: Project) -> None:
+def test_a_suite_that_does_not_use_the_plug_in_loads_two_modules_and_keeps_its_own_fixture(project: Project) -> None:
     project.write(
         "test_other.py",
         """
@@ -125,7 +125,7 @@ def test_a_suite_that_does_not_use_the_plug_in_loads_one_module_and_keeps_its_ow
             assert cluster == "mine"
             loaded = {name for name in sys.modules if "onethrone" in name}
             packages = {"onethrone", "onethrone.plugins", "onethrone.plugins.pytest"}
-            assert loaded == {*packages, "onethrone.plugins.pytest.hooks"}
+            assert loaded == {*packages, "onethrone._pytest_entry", "onethrone.plugins.pytest.hooks"}
             assert not {"paramiko", "msgspec", "click"} & {*sys.modules}
 
         def test_our_modules_are_not_rewritten():
@@ -135,7 +135,7 @@ def test_a_suite_that_does_not_use_the_plug_in_loads_one_module_and_keeps_its_ow
     )
     project.write("early.py", "import pytest; pytest.register_assert_rewrite('onethrone')  # as the entry point does")
     process = subprocess.run(
-        [sys.executable, "-m", "pytest", "-Werror", "-p", "early", "-p", "onethrone.plugins.pytest.hooks"],
+        [sys.executable, "-m", "pytest", "-Werror", "-p", "early", "-p", "onethrone._pytest_entry"],
         cwd=project.folder,
         env={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         timeout=DEADLINE_S,

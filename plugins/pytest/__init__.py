@@ -1,4 +1,5 @@
 """Gives pytest tests a live cluster.
 
-pytest loads `hooks`, which has the marker, the fixtures and the options. `clusters` implements them.
+`hooks` has the marker, the fixtures and the options, and `clusters` implements them. pytest finds `hooks` through
+`onethrone/_pytest_entry.py`.
 """

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
+import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -105,6 +108,15 @@ def assert_only_users_are_affected(
 def without_paths(text: str) -> str:
     """Hides the folders of the installation and of temporary files."""
     return re.sub(r"/\S+/", "/", text)
+
+
+@pytest.mark.parametrize("deleted", [(), ("pytest",)], ids=["present", "deleted"])
+def test_pytest_starts_with_or_without_our_plug_in_for_it(deleted: tuple[str, ...], tmp_path: Path) -> None:
+    entry = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"]["onethrone"]
+    environment = {"PYTHONPATH": str(PartialCopy(tmp_path, deleted).site), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-Werror", "-p", entry, "--markers"]
+    markers = subprocess.check_output(command, cwd=tmp_path, env=environment, text=True, timeout=120)
+    assert ("pytest.mark.onethrone" in markers) == (not deleted)
 
 
 def test_the_core_alone_finds_a_bug_and_hands_it_over(tmp_path: Path) -> None:
