@@ -111,6 +111,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "attached, untrusted": attached,
     "Kubernetes": partial(unpack, "kubernetes"),
     "Kubernetes, untrusted": partial(unpack, "kubernetes"),
+    "outside plug-in": partial(unpack, "outside-plugin"),
     "interrupted": partial(unpack, "interrupted"),
     "packed": packed,
     "campaign": partial(unpack, "campaign"),

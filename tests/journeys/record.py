@@ -26,6 +26,7 @@ from onethrone import Cluster
 from onethrone.errors import GuaranteeViolated, WaitTimeout
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.campaigns import until
+from tests.support.plugins import example_plugin
 from tests.support.processes import ONETHRONE
 
 HERE = Path(__file__).parent
@@ -243,6 +244,13 @@ kubernetes = {{ manifests = ["{manifests}"], members = "app=etcd" }}
     _onethrone("run --plan plan.toml --allow-context onethrone-test --seed 1 --time-limit 20", 1, plan)
 
 
+def outside_plugin() -> None:
+    """`examples/plugin`. Any packet exceeds the limit and stops the run early, so the fault comes at once."""
+    Path("faults.toml").write_text('[[fault]]\ntype = "forget-neighbors"\ntargets = "all"\nat = "0s"\nfor = "5s"\n')
+    with example_plugin():
+        _run("--schedule faults.toml --max-packet-rate 0 --seed 1", 1, FAST_SERVER)
+
+
 def campaign() -> None:
     """Until it has a passing run, which it compresses, and a failing one, which it shrinks."""
     folder = Path("results/latest")
@@ -287,6 +295,7 @@ RECORDINGS = {
         live_cluster,
         attached,
         kubernetes,
+        outside_plugin,
         campaign,
         campaign_without_plan,
     )

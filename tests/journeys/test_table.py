@@ -27,6 +27,7 @@ from onethrone.plugins.serve.server import serving
 from tests.journeys import record
 from tests.journeys.command import CommandResult, onethrone
 from tests.journeys.kinds import KINDS, QUICKLY
+from tests.support.plugins import example_plugin
 from tests.support.series import run_in_this_process
 from tests.support.serving import get
 
@@ -237,6 +238,13 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.fixture(autouse=True)
+def outside_plugin(request: pytest.FixtureRequest) -> Iterator[None]:
+    is_needed = "kind" in request.fixturenames and request.getfixturevalue("kind") == "outside plug-in"
+    with example_plugin() if is_needed else contextlib.nullcontext():
+        yield
+
+
 def cells(*contents: str, but: tuple[str, ...] = ()) -> list[tuple[str, str]]:
     return [key for key, cell in CELLS.items() if cell in contents and key[1] not in but]
 
@@ -245,7 +253,7 @@ def repeats_another_test(kind: str, column: str) -> bool:
     """Whether CI leaves this cell to `make suite NAME=journeys`, because another test does nearly the same."""
     if kind.endswith("untrusted"):  # these commands get no --trust for the trusted kind either
         return column not in ("dry-run", "run", "shrink", "bisect")
-    if column in ("check", "markdown"):  # tests/snapshots has both outputs for each recording
+    if column in ("check", "markdown") and kind != "outside plug-in":  # tests/snapshots has the other recordings
         return getattr(KINDS[kind], "func", None) is record.unpack
     return kind in SIMILAR_KINDS and column in COSTLY_COLUMNS
 

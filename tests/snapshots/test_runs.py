@@ -14,7 +14,7 @@ from tests.snapshots.transcript import (
     unpack,
 )
 
-RUNS = sorted(path for path in RECORDED.glob("*.tar.xz") if not path.name.startswith("campaign"))
+RUNS = sorted(path for path in RECORDED.glob("*.tar.xz") if not path.name.startswith(("campaign", "outside-plugin")))
 
 NEED_A_DOWNLOAD = ("changed-members", "fast", "many-groups", "real-system", "scenario", "stopped-early")
 """A dry run of these would download a release of their system."""

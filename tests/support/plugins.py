@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ import pytest
 from onethrone import extension
 from onethrone.checker.model import extensions, op_types
 from onethrone.plugin import Plugin
+from tests.support.paths import ROOT
 
 
 def write_entry_points(folder: Path, **targets: str) -> None:
@@ -39,6 +41,17 @@ def installed_plugins(*plugins: Plugin, **targets: str) -> Iterator[None]:
             yield
         finally:
             _forget_plugins()
+
+
+@contextlib.contextmanager
+def example_plugin() -> Iterator[None]:
+    """Installs `examples/plugin` in this process and in its children, without the seconds that pip would take."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(ROOT / "examples/plugin")
+        with installed_plugins(traffic="onethrone_traffic.plugin:PLUGIN"):
+            entry_points, package = sys.path[:2]
+            patch.setenv("PYTHONPATH", os.pathsep.join([entry_points, package]), prepend=os.pathsep)
+            yield
 
 
 def _forget_plugins() -> None:
