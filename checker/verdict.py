@@ -359,6 +359,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def _plain_fields(self) -> dict[str, Any]:
         """Returns the fields as plain data, with the keys of each part at the position that it asks for."""
         own = msgspec.to_builtins(msgspec.structs.replace(self, plugins=(), parts=NO_PARTS))
+        # Iterate over all declared keys, because a part may follow a key that is omitted from `own`.
         keys, fields = self.__struct_encode_fields__, {}
         for key in keys:
             if key in own:
@@ -479,6 +480,7 @@ def check_table(
     reasons += fail_on.reasons(run.warning_policy, untested)
     reaches, untestable = scenarios.measure_reach(table), Untestable.of(run, results.values(), table.end)
     verdict = Verdict(
+        # A reason can only take away a pass. A proven violation stands, however little else was tested.
         valid="unknown" if valid is True and reasons else valid,
         summary="",
         inconclusive=reasons,

@@ -141,6 +141,7 @@ class RoundRules:
             fresh = [each for each in rest if each not in opening]
             in_pass = [*basic, *itertools.islice(long, 1), *rng.sample(fresh, len(fresh))]
             rounds, opening = opening, []
+            # A pass without scenarios still gets a round of random faults, or the caller would loop forever.
             for index in range(0, len(in_pass) or 1, 2):
                 rounds += [scenarios.random_faults, *in_pass[index : index + 2]]
             yield rounds
@@ -207,6 +208,7 @@ def generate(
         rng, context, rng.sample(fault_types, min(SWARM, len(fault_types))) if chosen and not chosen_fault_types else ()
     )
     _check_changes(script)
+    # These faults run last, but their number decides how much time is left for the rounds.
     last = rules.permanent_faults(script, tolerated_failures, isolate_leader)
     warm_up_s, gap_s, majority_s, full_s = rules.pauses(context)
     rest_s = PERMANENT_APART_S * len(last) + majority_s + full_s
@@ -284,6 +286,7 @@ def _chosen_order(rng: random.Random, chosen: Sequence[Scenario]) -> Iterator[Sc
 
     Long scenarios come only once, and first, because the first round always runs.
     """
+    # Not a set, whose order could differ between two runs with the same seed.
     short = dict.fromkeys([*(each for each in chosen if not each.lasts_long), scenarios.random_faults])
     return itertools.chain(
         (each for each in chosen if each.lasts_long), short, templates.endless_shuffle(rng, list(short))
@@ -291,7 +294,6 @@ def _chosen_order(rng: random.Random, chosen: Sequence[Scenario]) -> Iterator[Sc
 
 
 def _interleaved(first: Iterator[Scenario], second: Iterator[Scenario]) -> Iterator[Scenario]:
-    """Returns an iterator that alternates between two endless streams of scenarios."""
     return itertools.chain.from_iterable(zip(first, second, strict=True))
 
 
@@ -300,6 +302,7 @@ def _rounds(script: ScenarioScript, order: Iterator[Scenario], gap_s: float, lon
 
     Long scenarios that exceed `longest_s` are skipped. Each fault is labeled with its scenario and position.
     """
+    # A round is yielded one scenario late, because the next scenario may still join it (`is_open`).
     misses, is_open = 0, False
     current: list[FaultSpec] = []
     opening = OPENING + len(_basic(script.context))
@@ -308,6 +311,7 @@ def _rounds(script: ScenarioScript, order: Iterator[Scenario], gap_s: float, lon
         faults = [replace(fault, scenario=f"{scenario.name}.{number}") for fault in _scenario_faults(script, scenario)]
         if not faults or (scenario.lasts_long and _end_s(faults) > longest_s):
             misses += 1
+            # `order` is usually endless, so nothing else would end a search in which every scenario is impossible.
             if misses > MISSES_MAX:
                 break
         elif is_open and scenario.may_overlap and not _blocks(faults) and script.rng.random() < OVERLAP:
@@ -340,7 +344,6 @@ def _end_s(faults: Iterable[FaultSpec]) -> float:
 
 
 def _later(by_s: float, faults: Iterable[FaultSpec]) -> list[FaultSpec]:
-    """Returns copies of the faults that start `by_s` seconds later."""
     return [replace(fault, at_s=round(by_s + fault.at_s, 3)) for fault in faults]
 
 

@@ -323,6 +323,7 @@ class NemesisScheduler:
 
     def refusal(self, resolved: ResolvedFault, view: ClusterView) -> str | None:
         """Returns why this fault may not start now, or None if it may. Does not change the scheduler's state."""
+        # `_admit` counts the fault as started, but this is only a question.
         down = self._down
         refused = self._admit(resolved, view)
         self._down = down
@@ -361,6 +362,7 @@ class NemesisScheduler:
         first = min(began, key=lambda host: began[host].began)
         commands = [_arm_op("ok", arm, server=first) if fired else _arm_op("info", arm, _grouped_errors(answers))]
         parts = [resolved for host in began if (resolved := arm.hosts[host]) is not None]
+        # No host was allowed to start the fault by itself (see `_arm`), so it starts the usual way.
         if not parts:
             return commands + self._start(arm.fault, self._with_protected(view), (first, began[first].due))
         return commands + self._on_self_start(_merge(parts), began, first)
@@ -405,6 +407,7 @@ class NemesisScheduler:
         if self._limits == NO_LIMITS:
             return None
         held = self._held(view)
+        # While a fault leaves no leader, servers that were down have nobody to rejoin, so they still count as down.
         electing = bool(held) and (view.leader is None or view.leader in held)
         self._down = held.union(self._down, view.down) if electing else held.union(view.absent)
         self._down.difference_update(view.removed)
@@ -464,6 +467,7 @@ class NemesisScheduler:
             self._changes[fault.id] = fault
             if self.is_waiting(fault.id):
                 return [AwaitTurn(fault, event)]
+            # Changes that overlap must not pick the same server.
             leaving = {host for other in self._changes for host in self._aimed.get(other, ())}
             seen = msgspec.structs.replace(seen, broken=seen.broken | leaving)
         return self._begin(resolve(fault, seen, self._schedule.seed), view, event)
@@ -475,6 +479,7 @@ class NemesisScheduler:
     def _begin(self, resolved: ResolvedFault, view: ClusterView, event: tuple[str, int] | None = None) -> Commands:
         """Returns the commands that start a fault, or record its failure if it is refused or has no hosts."""
         refused = self._admit(resolved, view)
+        # Even a refused fault gets an `invoke`, so that the history shows what was tried and why it failed.
         active = self._activate(resolved, event)
         invoke = self._start_op("invoke", active)
         if refused or not resolved.hosts:
@@ -514,6 +519,7 @@ class NemesisScheduler:
         resolved = active.resolved
         self._end_turn(resolved.fault)
         if all(answer.ok for answer in answers.values()):
+            # The number keeps hosts that began at the same time in the order of `answers`.
             began = sorted((answer.began, number, host) for number, (host, answer) in enumerate(answers.items()))
             details: dict[str, Any] = {
                 "evidence": {host: answer.verified for host, answer in answers.items()},
@@ -535,6 +541,7 @@ class NemesisScheduler:
             return commands
         error = _errors(answers)
         active.untouched = {host for host, answer in answers.items() if not (answer.ok or answer.unknown)}
+        # `fail` tells the checker that nothing happened, which is certain only if every host refused.
         if any(answer.ok or answer.unknown for answer in answers.values()):
             return [self._start_op("info", active, error), *self._undo(active)]
         self._deactivate(active)
@@ -550,6 +557,7 @@ class NemesisScheduler:
     def _stop(self, fault_id: str) -> Commands:
         """Marks a fault's stop as due. Returns the commands that undo it, or [] if that must wait or is not needed."""
         active = self._active.get(fault_id)
+        # Also for a fault that is not active: it may be armed or waiting for its turn, and start later.
         self._stop_due.add(fault_id)
         if active is None:
             self._broken.pop(fault_id, None)

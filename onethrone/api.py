@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from os import PathLike
 from pathlib import Path
-from typing import Annotated, TypedDict, Unpack, cast, overload
+from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack, cast, overload
 
 from msgspec import Meta
 
@@ -48,6 +48,10 @@ from onethrone.harness.workloads.custom import Client, Operation
 from onethrone.harness.workloads.interface import OperationFailed
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.schedule import ScheduleError
+
+if TYPE_CHECKING:
+    from onethrone.harness.simulator.recipe import RunRecipe
+    from onethrone.harness.simulator.source_run import SourceRun
 
 __all__ = [
     "Client",
@@ -339,26 +343,13 @@ def simulate(
         UsageError: An argument is invalid, or the schedule comes from a run of another system.
     """
     check_keywords(locals(), _SimulationOptions)
-    from onethrone.harness.simulator.parameters import generate_parameters
     from onethrone.harness.simulator.recipe import RunRecipe
-    from onethrone.harness.simulator.run import schedule_for_seed
-    from onethrone.harness.simulator.source_run import DURATION_MAX_S, SourceRun, load_source_run
+    from onethrone.harness.simulator.source_run import DURATION_MAX_S
 
     if (time_limit_s or 0) > DURATION_MAX_S:
         raise UsageError(f"must be at most {DURATION_MAX_S:.0f} simulated seconds", where="time_limit_s")
     with as_library(), contextlib.ExitStack() as resources:
-        if isinstance(schedule, str | PathLike):
-            source = load_source_run(run_path(Path(schedule)), repeat)
-        elif schedule is not None:
-            source = load_source_run(written_schedule.as_file(schedule, servers or 5, seed or 0, resources), repeat)
-        elif repeat is None:
-            source = SourceRun()
-        else:
-            raise UsageError(
-                "there is no schedule to repeat",
-                where="repeat",
-                remedy=Message("Pass a run with ", Option("schedule"), "."),
-            )
+        source = _source_run(schedule, repeat, servers, seed, resources)
         if seed is None:
             seed = random.SystemRandom().randint(0, SEED_MAX) if source.seed is None else source.seed
         world = source.overridden(
@@ -372,10 +363,39 @@ def simulate(
         for difference in source.differences(world.bug):
             embedding.notify(f"{schedule}: {difference}")
         recipe = RunRecipe(seed, world.servers, world.schedule, world.bug, world.settings, world.parameters_for(seed))
-        if recipe.schedule is None:  # a time limit that is too short must leave no folder
-            schedule_for_seed(seed, recipe.servers, recipe.settings, generate_parameters(seed))
-        simulated, folder = recipe.run_and_save(Path(results), name)
-    return _with_warnings_issued(Run(folder, simulated.verdict))
+        run = _run_simulation(recipe, Path(results), name)
+    return _with_warnings_issued(run)
+
+
+def _source_run(
+    schedule: StrPath | ScheduleData | None,
+    repeat: Repeat | None,
+    servers: int | None,
+    seed: int | None,
+    resources: contextlib.ExitStack,
+) -> SourceRun:
+    """Loads the run or schedule that `simulate` repeats. A schedule that is given as data gets a temporary file."""
+    from onethrone.harness.simulator.source_run import SourceRun, load_source_run
+
+    if isinstance(schedule, str | PathLike):
+        return load_source_run(run_path(Path(schedule)), repeat)
+    if schedule is not None:
+        return load_source_run(written_schedule.as_file(schedule, servers or 5, seed or 0, resources), repeat)
+    if repeat is not None:
+        remedy = Message("Pass a run with ", Option("schedule"), ".")
+        raise UsageError("there is no schedule to repeat", where="repeat", remedy=remedy)
+    return SourceRun()
+
+
+def _run_simulation(recipe: RunRecipe, results: Path, name: str) -> Run:
+    from onethrone.harness.simulator.parameters import generate_parameters
+    from onethrone.harness.simulator.run import schedule_for_seed
+
+    if recipe.schedule is None:
+        # A trial schedule rejects a time limit that is too short before the run has a folder to leave behind.
+        schedule_for_seed(recipe.seed, recipe.servers, recipe.settings, generate_parameters(recipe.seed))
+    simulated, folder = recipe.run_and_save(results, name)
+    return Run(folder, simulated.verdict)
 
 
 def check(

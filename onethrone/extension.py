@@ -311,6 +311,7 @@ def _discover() -> tuple[dict[str, Declaration], dict[str, str]]:
         except Exception as error:  # noqa: BLE001 - a broken plug-in must not break the runs that do not use it
             problems[entry.name] = f"loading {entry.value} failed with {type(error).__name__}: {error}"
             continue
+        # Neither of two plug-ins with one name is used, or the order of installation would pick the winner.
         if plugin and found.setdefault(entry.name, plugin) is not plugin:
             problems[entry.name] = "two packages have a plug-in with this name"
     candidates = {name: plugin for name, plugin in found.items() if name not in problems}

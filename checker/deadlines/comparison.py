@@ -88,6 +88,7 @@ def _matches(table: Table, gap: Gap, effect: GapEffect, is_uncertainty: bool) ->
     for rule in _rules_for(table.root, gap_type, effect):
         if find := rule.uncertainty if is_uncertainty else rule.allowance:
             times = find(table, gap)
+            # An extension counts by its length, and may lie outside the gap, like a CPU wait during an earlier boot.
             if effect != "extends":
                 times = times.within(*gap.span)
             if times:
@@ -98,10 +99,12 @@ def _matches(table: Table, gap: Gap, effect: GapEffect, is_uncertainty: bool) ->
 
 def _split(gap: Gap, splits: list[_Match]) -> list[Span]:
     """Returns the uninterrupted parts of a gap, or one empty span if there are none."""
+    # A span of 1 ns stands for an instant, which restarts the timer but takes no time out of the gap.
     instants = sorted({until for split in splits for since, until in split.times if until - since == 1})
     spans: list[Span] = []
     for since, until in gap.outside(union(_without_instants(split.times) for split in splits)):
         spans += pairwise([since, *(time for time in instants if since < time < until), until])
+    # With the empty span, a gap that is allowed in full still gets a record of why it did not count.
     return spans or [(gap.until, gap.until)]
 
 
@@ -259,6 +262,7 @@ class GapComparison:
         """Returns the sums for the worst gap, the longest gaps, and each gap that is longer than its deadline."""
         pieces = [*sorted(self.met, key=_share_of_deadline), *(piece for piece, _ in self.unclear)]
         pieces += sorted(self.missed, key=_share_of_deadline)
+        # The pieces go from best to worst, so the last one of each gap wins.
         worst_pieces = {piece.whole: piece for piece in pieces}
         longest = sorted(worst_pieces, key=lambda gap: gap.since - gap.until)[:LONGEST_MAX]
         return [

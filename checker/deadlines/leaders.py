@@ -64,6 +64,7 @@ class ElectionGap(MajorityGap, ReportedGap, RejoinGap):
 @derived
 def compared(table: Table) -> GapComparison:
     """Compares all gaps without an agreed leader with the failover deadline, with or without a gray failure."""
+    # Only the "sure" view of the faults can fail a run. The other can at most make it inconclusive.
     return compare(table, [*_gaps(table, "sure"), *_gaps(table, "may")])
 
 

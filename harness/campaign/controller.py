@@ -182,6 +182,7 @@ class Controller:
         self._report.poll()
         self._notifier.poll()
         self._show_status()
+        # A reason to stop does not end the loop: running jobs still have to be collected and counted.
         is_busy = any(worker.child is not None for worker in self._session.workers)
         return is_busy or not self._session.stop_reason or self._dispatcher.has_follow_ups()
 
@@ -242,6 +243,7 @@ class Controller:
         self._machines.close()
         no_room = self.state.totals.no_room if self._session.stop_reason == TIME_UP and self.state.waiting else ""
         self.state.end_session(no_room or self._session.stop_reason or "the controller failed")
+        # After `end_session`, so that the report and the webhook can say why the session ended.
         self._report.finish(self._session.time.left_s(EXIT))
         self._notifier.finish(self._session.time.left_s(EXIT))
         self.state.close()

@@ -59,6 +59,7 @@ class Injectors(Mapping[str, Injector]):
         The injectors get the host code of `plugins`.
         """
         self._plugins = plugins
+        # A host heals itself after `heal_after_s` of silence, so a few late heartbeats must not be enough for that.
         self._heartbeat_s = min(HEARTBEAT_S, heal_after_s / 6)
         self._services = services
         self._beats_per_service_beat = max(1, int(min(SERVICE_HEARTBEAT_S, heal_after_s / 6) / self._heartbeat_s))
@@ -114,6 +115,7 @@ class Injectors(Mapping[str, Injector]):
         failed answer.
         """
         self._stopping.set()
+        # The clock is measured from replies, so an unknown clock means that the injector never replied.
         started = {host: injector for host, injector in self.items() if injector.clock.known}
         answers = {
             host: InjectorAnswer(False, error="the fault injector did not start", host=host)
@@ -122,6 +124,7 @@ class Injectors(Mapping[str, Injector]):
         }
         results = signals.thread_map(lambda injector: injector.shutdown(deadline_s), started.values())
         answers |= zip(started, results, strict=True)
+        # `start` may have failed before it started the thread, and `join` would then raise.
         if self._heartbeat.ident is not None:
             self._heartbeat.join(timeout=10)
         return answers
@@ -138,6 +141,7 @@ class Injectors(Mapping[str, Injector]):
             way_ns = max(injector.clock.one_way_ns() for injector in injectors)
             # Leave time for every request to be sent and to arrive: 2 ms, 0.5 ms per host, and twice the delay.
             at_ns = time.monotonic_ns() + min(AHEAD_MAX_NS, 2_000_000 + 500_000 * len(injectors) + 2 * way_ns)
+        # Serialize everything first, so that the sends follow each other as closely as possible.
         sent = [(injector, injector.prepare(requests[injector.host], at_ns)) for injector in injectors]
         for injector, pending in sent:
             injector.send(pending)
@@ -162,6 +166,7 @@ class Injectors(Mapping[str, Injector]):
             answers = [pending.answer for pending in sent.values()]
             if None not in answers or any(answer.ok for answer in answers if answer is not None):
                 break
+            # A thread cannot wait for two events at once, so `cancelled` is polled.
             any_answered.wait(POLL_S)
             any_answered.clear()
         waiting = {host: {"do": "disarm", "fault": requests[host]["fault"]} for host in sent if not sent[host].answer}

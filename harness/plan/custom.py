@@ -282,6 +282,7 @@ def _import_file(file: Path) -> ModuleType:
     try:
         spec.loader.exec_module(module)
     except BaseException:
+        # Like `import`, leave no half-initialized module behind, even after Ctrl-C or the file's own `sys.exit`.
         del sys.modules[spec.name]
         raise
     return module

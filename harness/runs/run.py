@@ -169,6 +169,7 @@ def execute(
             except (Exception, KeyboardInterrupt) as error:
                 if not _has_history(folder):
                     _abandon(folder, error)
+                # Not raised, because the history so far may already prove a violation.
                 LOG.exception("the run ended early")
                 failure = error
             finally:

@@ -9,7 +9,7 @@ from onethrone.harness.report.section import PageFile, ReportSection
 
 
 class SettingsPage(PageExtension):
-    """Shows whether each setting did what it promises."""
+    """Shows whether each setting worked as documented."""
 
     def sections(self, run: ReportedRun) -> Iterator[ReportSection]:
         """Yields the table of settings."""

@@ -32,7 +32,7 @@ def _page() -> type[PageExtension]:
 
 PLUGIN = Plugin(
     name="failover_settings",
-    summary="Checks that a primary's failover settings do what they promise.",
+    summary="Checks that a primary's failover settings work as documented.",
     checks=(_checks,),
     report=(Reporting(page=_page, wording=_wording),),
 )
