@@ -407,7 +407,7 @@ class NemesisScheduler:
         if self._limits == NO_LIMITS:
             return None
         held = self._held(view)
-        # While a fault leaves no leader, servers that were down have nobody to rejoin, so they still count as down.
+        # Without a leader, every server is `absent`. If our own fault caused that, go by who was down before.
         electing = bool(held) and (view.leader is None or view.leader in held)
         self._down = held.union(self._down, view.down) if electing else held.union(view.absent)
         self._down.difference_update(view.removed)

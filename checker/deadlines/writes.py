@@ -45,6 +45,7 @@ class WriteGap(MajorityGap, RequestGap):
         # A series may have begun before this piece, as early as in the instant of the last acknowledgement.
         since, until = writes.served(table).gaps(0, self.until)[-1]
         failures = failed_attempts(table, since - 1, writes.served(table).first_from(until))
+        # Padding merges attempts that are less than a pause apart into one series. It is then taken off again.
         padded = Intervals((one.since, one.until + pause_ns) for one in failures if one.counts)
         return self.outside(Intervals((start, end - pause_ns) for start, end in padded))
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from onethrone import extension
 from tests.support.paths import CORE, ROOT
 
 INTERFACE_PACKAGES = ("harness/systems/", "harness/hosts/provision/")
@@ -58,19 +59,30 @@ def keyed_by(tree: ast.AST, names: set[str]) -> Iterator[int]:
             yield getattr(node, "lineno", 0)
 
 
+def places_keyed_by(names: set[str], files: list[Path], within: type[ast.AST] = ast.Module) -> list[str]:
+    # Parsing every file would take seconds, and few contain one of the names as a string.
+    quoted_name = re.compile(f"""["']({"|".join(map(re.escape, names))}):*["']""")
+    return [
+        f"{relative_path(file)}:{line}"
+        for file in files
+        if quoted_name.search(file.read_text(encoding="utf-8"))
+        for node in ast.walk(tree_of(file))
+        if isinstance(node, within)
+        for line in keyed_by(node, names)
+    ]
+
+
 def test_outside_the_interfaces_nothing_depends_on_the_name_of_a_system_or_a_kind_of_host() -> None:
     names = names_behind_the_interfaces()
     assert {"onethrone", "zookeeper", "lab"} <= names
-    # Parsing every file would take seconds, and few contain one of the names as a string.
-    quoted_name = re.compile(f"""["']({"|".join(map(re.escape, names))}):*["']""")
-    offenders = [
-        f"{relative_path(file)}:{line}"
-        for file in sources(*CORE)
-        if not relative_path(file).startswith(INTERFACE_PACKAGES)
-        and quoted_name.search(file.read_text(encoding="utf-8"))
-        for line in keyed_by(tree_of(file), names)
-    ]
-    assert offenders == []
+    files = [file for file in sources(*CORE) if not relative_path(file).startswith(INTERFACE_PACKAGES)]
+    assert places_keyed_by(names, files) == []
+
+
+def test_the_core_never_asks_for_a_plug_in_by_name() -> None:
+    files = [file for file in sources(*CORE, "onethrone") if not file.match("_old_*")]
+    # Only comparisons, because a word such as "images" is also an ordinary key in the core's JSON output.
+    assert places_keyed_by(set(extension.installed()), files, within=ast.Compare) == []
 
 
 @pytest.mark.parametrize(
