@@ -475,11 +475,10 @@ def resolve(fault: FaultSpec, view: ClusterView, seed: int) -> ResolvedFault:
     rng = targets.rng_of(seed, fault.id)
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not FAULT_TYPES[fault.type].shaped:
-        stores = [server for server in view.servers if server not in view.contenders]
         if FAULT_TYPES[fault.type].changes_members:
             return _resolve_change(fault, targets.Targets(hosts, reason), view, rng)
         if name := FAULT_TYPES[fault.type].target_param:
-            others = _others(fault.params[name], view, rng) if name in fault.params else stores or view.servers
+            others = _others(fault.params[name], view, rng) if name in fault.params else view.stores or view.servers
             if hosts and not others:
                 return ResolvedFault(fault, (), (), f"{name} = {fault.params[name]}")
             return ResolvedFault(fault, hosts, hosts, reason, {host: list(others) for host in hosts})
@@ -533,7 +532,7 @@ def _within_shape(shape: str, view: ClusterView, chosen: tuple[str, ...]) -> tup
     hosts and removed servers, because otherwise a joining server would bridge the partition. In a system with
     coordinators, it is isolated from them and from every other service as well.
     """
-    stores = view.voting_coordinators or tuple(server for server in view.servers if server not in view.contenders)
+    stores = view.voting_coordinators or view.stores
     members = tuple(server for server in view.hosts if server in view.servers or server in chosen)
     if shape == grudges.FROM_PEERS:
         return members

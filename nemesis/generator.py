@@ -43,7 +43,7 @@ from onethrone.nemesis.membership_validation import VOTERS_MIN
 from onethrone.nemesis.scenario import Scenario
 from onethrone.nemesis.scenarios import SCENARIOS, scenarios_of
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
-from onethrone.nemesis.script import DETECTED, GAP, Context, Impossible, Primary, ScenarioScript
+from onethrone.nemesis.script import DETECTED, GAP, Context, GeneratorRules, Impossible, Primary, ScenarioScript
 
 MIN_DURATION_S = 20.0
 WARM_UP_S = 1.0
@@ -99,8 +99,8 @@ class SchedulePauses(NamedTuple):
     full_recovery_s: float
 
 
-class RoundRules:
-    """Decides the order and the timing of rounds. Another kind of election overrides it (`Context.overrides`)."""
+class RoundRules(GeneratorRules):
+    """Decides the order and the timing of rounds."""
 
     may_overlap = True
     """Whether a scenario may begin before the previous one has ended."""

@@ -44,7 +44,7 @@ from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.scenario import Scenario
 from onethrone.nemesis.scenarios import BRIEF
 from onethrone.nemesis.schedule import with_scaled_params
-from onethrone.nemesis.script import DETECTED, Among, Context, Impossible, ScenarioScript
+from onethrone.nemesis.script import DETECTED, Among, Context, GeneratorRules, Impossible, ScenarioScript
 
 LEADER, FOLLOWER, COORDINATORS, SAME, OTHERS = "leader", "follower", "coordinators", "same", "others"
 FIRST_ROLES = {LEADER: 1.0, FOLLOWER: 0.7, COORDINATORS: 0.5}
@@ -182,8 +182,8 @@ PAIRS = {pair.name: pair for pair in _GRID if _is_meaningful(pair)}
 """Every pair by its name."""
 
 
-class PairRules:
-    """Decides the weights, targets and timing of pairs. Another kind of election overrides it (`Context.overrides`)."""
+class PairRules(GeneratorRules):
+    """Decides the weights, targets and timing of pairs."""
 
     latency = LATENCY
     everyone = "all"

@@ -159,7 +159,7 @@ def scenarios_in(namespace: Mapping[str, object]) -> dict[str, Scenario]:
 class ScenarioSet(TargetWords):
     """The scenarios and target words of a plug-in. Runs that use the plug-in mix them with the core's.
 
-    To also change how a run's schedule is generated, derive from `harness.runs.scheduling.rules.ScheduleExtension`.
+    To also change how a run's schedule is generated, derive from `harness.plan.schedule_rules.ScheduleExtension`.
     """
 
     scenarios: Mapping[str, Scenario] = {}

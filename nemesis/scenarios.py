@@ -49,6 +49,7 @@ from onethrone.nemesis.script import (
     VOTED,
     Among,
     Context,
+    GeneratorRules,
     Impossible,
     ScenarioScript,
     all_but,
@@ -133,8 +134,8 @@ def random_faults(script: ScenarioScript) -> None:
     script.context.rules(RandomFaults).write(script)
 
 
-class RandomFaults:
-    """Writes the scenario `random-faults`. Another kind of election overrides it (`Context.overrides`)."""
+class RandomFaults(GeneratorRules):
+    """Writes the scenario `random-faults`."""
 
     def write(self, script: ScenarioScript) -> None:
         """Adds one round of random faults to the script. Raises Impossible if no fault type is available."""

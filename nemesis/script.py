@@ -65,8 +65,6 @@ STEP_S = 0.002
 """Seconds between two steps that follow each other at once, which keep them in order."""
 SETTLE_S = 2.0
 
-R = TypeVar("R")
-
 
 class Among(enum.Flag):
     """The types of cluster: voting servers, a primary with replicas, or a kind of election that a plug-in adds."""
@@ -135,6 +133,18 @@ class RunEnvironment:
         return chosen
 
 
+class GeneratorRules:
+    """A group of the generator's decisions that another kind of election can replace (`Context.overrides`).
+
+    There are four groups, each defined next to the code that it steers: `ScriptRules`, `scenarios.RandomFaults`,
+    `pairs.PairRules` and `generator.RoundRules`. Their defaults are for an election among servers.
+    """
+
+
+E = TypeVar("E", bound=RunEnvironment)
+R = TypeVar("R", bound=GeneratorRules)
+
+
 class Context(NamedTuple):
     """What the schedule generator knows about the cluster. Times are in seconds.
 
@@ -153,8 +163,7 @@ class Context(NamedTuple):
         primary: How failover works, or None if the servers vote.
         plugins: The plug-ins whose scenarios take part.
         environments: What plug-ins have added around the cluster.
-        overrides: For another kind of election, instances of subclasses of `ScriptRules`, `scenarios.RandomFaults`,
-            `pairs.PairRules` and `generator.RoundRules`. Each replaces its base class.
+        overrides: The rules of another kind of election. Each replaces the class that it derives from.
     """
 
     servers: int
@@ -171,20 +180,23 @@ class Context(NamedTuple):
     primary: Primary | None = None
     plugins: tuple[str, ...] = ()
     environments: tuple[RunEnvironment, ...] = ()
-    overrides: tuple[object, ...] = ()
+    overrides: tuple[GeneratorRules, ...] = ()
 
     def within(self, plugin: str, environment: RunEnvironment) -> Context:
         """Returns a copy with a plug-in's scenarios and its environment, which replaces any of the same class."""
         others = [each for each in self.environments if type(each) is not type(environment)]
         return self._replace(plugins=(*self.plugins, plugin), environments=(*others, environment))
 
-    def find(self, wanted: type[R]) -> R | None:
-        """Returns the environment or the override of this class, or None."""
-        return next((each for each in (*self.environments, *self.overrides) if isinstance(each, wanted)), None)
+    def find(self, wanted: type[E]) -> E | None:
+        """Returns the environment of this class, or None."""
+        return next((each for each in self.environments if isinstance(each, wanted)), None)
 
     def rules(self, default: type[R]) -> R:
         """Returns the override of a class of rules, or else an instance of the class itself."""
-        return self.find(default) or default()
+        for override in self.overrides:
+            if isinstance(override, default):
+                return override
+        return default()
 
     def allows(self, fault_type: str, target: str) -> bool:
         """Returns False if an environment forbids this fault type on this target."""
@@ -211,7 +223,7 @@ class Impossible(Exception):
         self.fault_types = fault_types
 
 
-class ScriptRules:
+class ScriptRules(GeneratorRules):
     """Decides which faults suit which hosts. These defaults are for servers that all support the same fault types."""
 
     def cluster_type(self, context: Context) -> Among:

@@ -127,6 +127,11 @@ class ClusterView(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, leader=next(iter(hosts), None))
 
     @property
+    def stores(self) -> tuple[str, ...]:
+        """The `servers` that clients and contenders connect to, which are all but the contenders."""
+        return tuple(server for server in self.servers if server not in self.contenders)
+
+    @property
     def voting_coordinators(self) -> tuple[str, ...]:
         """The coordinators that targets such as "majority" pick from. Empty if there are contenders."""
         return () if self.contenders else self.coordinators
@@ -149,9 +154,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     @property
     def voters(self) -> tuple[str, ...]:
         """The hosts that vote: the coordinators if any, or else the members except observers and contenders."""
-        return self.voting_coordinators or tuple(
-            server for server in self.servers if server not in self.observers and server not in self.contenders
-        )
+        return self.voting_coordinators or tuple(server for server in self.stores if server not in self.observers)
 
     @property
     def majority(self) -> int:

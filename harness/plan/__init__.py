@@ -9,11 +9,13 @@ Start with `model` (the record), `schema` (what follows from it), `file`, `check
     key_files       the files that plan keys name
     system_inputs   the files that a system's file names
     platform        who provides the hosts, and who starts the servers
+    schedule_rules  how the schedule is generated
 
 The other modules each handle one subject:
 
     hosts, system_option, settings             where the servers run, and what they are
     generated_schedule, written_schedule       the faults, from a seed or from a file
+    schedule_weaknesses                        the parts of a written schedule that cannot test anything
     latency, speedup, thresholds, run_length   network latency, shortened timeouts, and the time that a run needs
     custom, warning_policy                     the user's own checks, and which warnings fail a run
     left_out, supplies, original_system        repeating a run from a pack, or from its copies of files

@@ -188,7 +188,7 @@ def service_hosts(plan: Plan, system: System) -> dict[str, str]:
 
 
 class RoleSource(ScenarioSet):
-    """The part of `harness.runs.scheduling.rules.ScheduleExtension` that gives hosts the roles that targets select."""
+    """The part of `harness.plan.schedule_rules.ScheduleExtension` that gives hosts the roles that targets select."""
 
     def roles(self, plan: Plan, system: System, view: ClusterView) -> ClusterView:
         """Returns `view` with the roles that this plug-in knows, such as `clients`."""

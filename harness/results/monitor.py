@@ -300,9 +300,13 @@ class ClusterMonitor:
                 if self.faults_in_force or not self._leaders.has_common_leader(group, groups[group])
             }
 
+    def servers_among(self, hosts: Iterable[str]) -> list[str]:
+        """Returns those of `hosts` that run a server, as opposed to a contender."""
+        return [host for host in hosts if host not in self.contenders]
+
     def silent(self, servers: Iterable[str]) -> list[str]:
         """Returns those of `servers` that have reported no state since they started. Contenders are skipped."""
-        servers = [server for server in servers if server not in self.contenders]
+        servers = self.servers_among(servers)
         with self.lock:
             return [server for server in servers if not self._leaders.reports(server) or self._only_implied()]
 

@@ -20,7 +20,7 @@ from onethrone.checker.model.schema import LIMITS, RecordedReplication, RunOp
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.extension import ExtensionPoint
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.systems.interface import ClientSpec, Ensemble, GuaranteeSpec, Profile, System
+from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
 
 SCHEMA = 1
 
@@ -62,34 +62,12 @@ def run_value(
     profile = profile or system.profile()
     overrides = {**profile.limits, **(deadlines or {})}
     timed_specs = _specs_by_deadline(profile)
-    required = {guarantee for name, guarantee in LIMITS.items() if name in overrides and profile.replication}
-    required.update(enforced)
-    if "convergence_s" in overrides:
-        required.add("convergence")
-    reported = {
-        spec.guarantee: spec.why
-        for spec in profile.guarantees
-        if spec.kind == "reported" and spec.guarantee not in required
-    }
-    if (clients := profile.clients) is None:
-        for guarantee in client_guarantees():
-            reported.setdefault(guarantee, f"Onethrone has no read/write client for {profile.name}")
-    reported |= {
-        name: reported[whole]
-        for name in catalog.guarantees(plugins=())
-        if (whole := catalog.declared_as(name)) in reported
-    }
+    reported = _unenforced_guarantees(profile, overrides, enforced)
     enforced_opt_ins = [
         spec.guarantee
         for spec in profile.guarantees
         if catalog.is_opt_in(spec.guarantee) and spec.guarantee not in reported
     ]
-    timing = {"boot_s": profile.timing.boot_deadline_s, "detection_s": profile.timing.silence_s}
-    if profile.timing.availability_s > timed_specs["convergence_s"].deadline_s and "convergence_s" not in overrides:
-        timing["availability_s"] = profile.timing.availability_s
-    without_data = list(profile.roles.witnesses)
-    if clients:
-        without_data += clients.without
     # These keys are part of the history format, so some keep older words: "bounds" are deadlines, "unjudged" lists the
     # guarantees that are not enforced, and "claimed" lists the opt-in guarantees that are.
     return {
@@ -103,23 +81,11 @@ def run_value(
         "quorum": _quorum(ensemble),
         **({"groups": {}} if profile.features.many_leaders else {}),
         "settings": dict(profile.settings),
-        "bounds": {deadline: spec.deadline_s for deadline, spec in timed_specs.items()} | timing | overrides,
+        "bounds": _deadlines_s(profile, timed_specs, overrides),
         **({} if simulated else {"lookup_times": msgspec.to_builtins(profile.timing.lookups)}),
-        "complete_reports": profile.complete_reports,
-        **({"binding_reports": profile.binding_reports} if profile.binding_reports != profile.complete_reports else {}),
-        **({"reports_from": profile.reports_from} if profile.reports_from else {}),
-        **({"assumptions": list(profile.assumptions)} if profile.assumptions else {}),
-        **({"inferred": dict(profile.inferred)} if profile.inferred else {}),
-        **({} if profile.words == ZAB else {"vocabulary": _vocabulary(profile)}),
-        **({"read_mode": clients.read_mode} if clients and clients.read_mode and not simulated else {}),
-        **({"leader_reads": True} if clients and clients.leader_reads else {}),
-        **({"without_data": without_data} if without_data else {}),
-        **({"dirty_reads": True} if clients and not clients.committed_reads else {}),
-        **({"must_recover": True} if profile.features.must_recover else {}),
-        **({} if (strict := profile.features.strict_epochs) == profile.words.zab else {"strict_epochs": strict}),
-        **({"durable_epochs": True} if profile.features.durable_epochs else {}),
-        **({"survives_power_cut": True} if profile.features.survives_power_cut else {}),
-        **({"automatic_handover": True} if profile.features.automatic_handover else {}),
+        **_reporting_fields(profile),
+        **_client_fields(profile, simulated=simulated),
+        **_feature_fields(profile),
         **({"replication": _recorded_replication(profile.replication)} if profile.replication else {}),
         "unjudged": [guarantee for guarantee in reported if not catalog.is_opt_in(guarantee)],
         **({"claimed": enforced_opt_ins} if enforced_opt_ins else {}),
@@ -129,13 +95,85 @@ def run_value(
     }
 
 
-def with_plugins(value: dict[str, Any], plugins: Iterable[str], clients: ClientSpec | None = None) -> dict[str, Any]:
+def _unenforced_guarantees(profile: Profile, overrides: Mapping[str, float], enforced: Iterable[str]) -> dict[str, str]:
+    """Maps each guarantee that is only reported to the reason. Setting its deadline or limit enforces a guarantee."""
+    required = {guarantee for name, guarantee in LIMITS.items() if name in overrides and profile.replication}
+    required.update(enforced)
+    if "convergence_s" in overrides:
+        required.add("convergence")
+    reported = {
+        spec.guarantee: spec.why
+        for spec in profile.guarantees
+        if spec.kind == "reported" and spec.guarantee not in required
+    }
+    if profile.clients is None:
+        for guarantee in client_guarantees():
+            reported.setdefault(guarantee, f"Onethrone has no read/write client for {profile.name}")
+    reported |= {
+        name: reported[whole]
+        for name in catalog.guarantees(plugins=())
+        if (whole := catalog.declared_as(name)) in reported
+    }
+    return reported
+
+
+def _deadlines_s(
+    profile: Profile, timed_specs: Mapping[str, GuaranteeSpec], overrides: Mapping[str, float]
+) -> dict[str, float]:
+    deadlines_s = {key: spec.deadline_s for key, spec in timed_specs.items()}
+    deadlines_s |= {"boot_s": profile.timing.boot_deadline_s, "detection_s": profile.timing.silence_s}
+    if profile.timing.availability_s > deadlines_s["convergence_s"] and "convergence_s" not in overrides:
+        deadlines_s["availability_s"] = profile.timing.availability_s
+    return {**deadlines_s, **overrides}
+
+
+def _reporting_fields(profile: Profile) -> dict[str, object]:
+    """Returns the fields that say how far the servers' reports can be trusted, and which terms they use."""
+    fields: dict[str, object] = {"complete_reports": profile.complete_reports}
+    if profile.binding_reports != profile.complete_reports:
+        fields["binding_reports"] = profile.binding_reports
+    fields |= _those_set(
+        reports_from=profile.reports_from, assumptions=list(profile.assumptions), inferred=dict(profile.inferred)
+    )
+    if profile.words != ZAB:
+        fields["vocabulary"] = _vocabulary(profile)
+    return fields
+
+
+def _client_fields(profile: Profile, *, simulated: bool) -> dict[str, object]:
+    """Returns the fields that say what clients can expect to read, and from which servers."""
+    if (clients := profile.clients) is None:
+        return _those_set(without_data=list(profile.roles.witnesses))
+    return _those_set(
+        read_mode=None if simulated else clients.read_mode,
+        leader_reads=bool(clients.leader_reads),
+        without_data=[*profile.roles.witnesses, *clients.without],
+        dirty_reads=not clients.committed_reads,
+    )
+
+
+def _feature_fields(profile: Profile) -> dict[str, object]:
+    features = profile.features
+    fields = _those_set(must_recover=features.must_recover)
+    if features.strict_epochs != profile.words.zab:  # without this field, only ZAB has strict epochs
+        fields["strict_epochs"] = features.strict_epochs
+    return fields | _those_set(
+        durable_epochs=features.durable_epochs,
+        survives_power_cut=features.survives_power_cut,
+        automatic_handover=features.automatic_handover,
+    )
+
+
+def _those_set(**fields: object) -> dict[str, object]:
+    """Drops the fields that are false or empty, which is what readers assume for a missing field."""
+    return {key: value for key, value in fields.items() if value}
+
+
+def with_plugins(value: dict[str, Any], plugins: Iterable[str]) -> dict[str, Any]:
     """Completes the value of a `run` op with those of the run's plug-ins that are needed to check and show it.
 
     Raises PluginError if one is missing.
     """
-    if clients and clients.routed:  # a system that was written for release 0.6 has no `Profile.plugins`
-        plugins = [*plugins, _old_files.PLUGIN_OF_ROUTED_CLIENT]
     points = [ExtensionPoint[object](field) for field in ("history", "checks", "fault_types", "report")]
     needed = {name for name in plugins if any(point.of([name]) for point in points)}
     value = _without_unused_guarantees(value, needed)

@@ -10,7 +10,7 @@ Plug-ins take part through these:
 
     platform                        who provides the hosts, and who starts the servers
     activity                        work that runs alongside the faults
-    elections/                      the steps that depend on who competes for the leadership
+    election_rules                  the steps that depend on who competes for the leadership
 
 The steps work with these:
 

@@ -29,7 +29,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.elections.interface import ElectionRules
+from onethrone.harness.runs.election_rules import ElectionRules
 from onethrone.harness.systems.interface import System
 from onethrone.harness.util.terminal.progress import Progress
 
@@ -170,6 +170,14 @@ ACTIVITIES: ExtensionPoint[Loader[type[Activity]]] = ExtensionPoint("activities"
 def activities_of(plan: Plan, system: System) -> list[Activity]:
     """Creates the activities of the plug-ins that a plan uses."""
     return [load()(plan, system) for load in ACTIVITIES.of({*plugins_of(plan), *system.profile().plugins})]
+
+
+def rules_of(system: System) -> ElectionRules:
+    """Returns the rules for this system's kind of election. Nothing else in a run selects the kind."""
+    for load in ACTIVITIES.of(system.profile().plugins):
+        if rules := load().election_rules(system):
+            return rules
+    return ElectionRules(system)
 
 
 def check_activities(plan: Plan) -> None:

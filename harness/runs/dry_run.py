@@ -20,16 +20,16 @@ from onethrone.harness.plan import generated_schedule, run_length, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schedule_rules import time_slack
 from onethrone.harness.plan.schema import (
     Plan,
     events_of,
     time_limit_s,
 )
 from onethrone.harness.runs import programs
-from onethrone.harness.runs.activity import ActivityPreview, activities_of
+from onethrone.harness.runs.activity import ActivityPreview, activities_of, rules_of
 from onethrone.harness.runs.platform import PlatformPreview, check_possible, platform_of
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.harness.runs.scheduling.rules import schedule_rules, time_slack
 from onethrone.harness.systems.interface import (
     Ensemble,
     System,
@@ -68,8 +68,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     fixed_schedule, left_out = run_schedule.load_schedule(plan)
     check_possible(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
-    platform = platform_of(plan)
-    preview = platform.preview(directory, may_connect=not is_untrusted)
+    preview = platform_of(plan).preview(directory, is_untrusted=is_untrusted)
     system, ensemble = preview.system, preview.ensemble
     run_length.refuse_if_too_slow(plan, system)
     if fixed_schedule is not None:
@@ -84,7 +83,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     is_whole = verbose or is_untrusted
     lines = [*_describe_commands(plan, activities, is_untrusted), *_describe_hosts(plan, system, ensemble, is_whole)]
     lines += [line for activity in activities for line in activity.steps]
-    lines += platform.describe(system, is_untrusted=is_untrusted)
+    lines += preview.setup_steps
     if not platform_traits(plan).provides_hosts and (is_whole or not host_spec(plan.hosts).provisioned):
         lines += [*_describe_each_host(plan, preview, directory), ""]
     estimate = _estimate(plan, system)
@@ -93,7 +92,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     if left_out or over_limits:
         lines.append(f"Omitted from the schedule: {left_out or over_limits}.")
     is_default_mix = fixed_schedule is None and not plan.nemesis.scenarios
-    if is_default_mix and (untried := schedule_rules(plan, system).describe_untried(schedule)):
+    if is_default_mix and (untried := rules_of(system).schedules(plan).describe_untried(schedule)):
         lines.append(f"{untried.capitalize()}.")
     lines += [f"Note: {line}." for line in system.profile().assumptions]
     lines += [f"{line}." for line in run_length.warnings(plan, system)]

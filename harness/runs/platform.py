@@ -1,7 +1,7 @@
 """The extension point `platforms`: who provides a run's hosts, and who starts its servers.
 
 `Platform` itself is the default: the hosts come from `[hosts]`, and Onethrone starts the servers on them. A plug-in
-subclasses it, and describes the differences that matter before a run in `PlatformTraits` (`harness.plan.platform`).
+subclasses it, and describes the differences that are plain data in `PlatformTraits` (`harness.plan.platform`).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import contextlib
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar, NamedTuple
+from typing import NamedTuple
 
 from onethrone.checker.model.schema import RunOp
 from onethrone.declarations.platforms import PlatformLoaders
@@ -56,21 +56,19 @@ class PlatformPreview(NamedTuple):
         ensemble: Its members.
         knows_programs: False if the real run would install other programs than `system` names.
         server_steps: For each host, lines that say what the run would do instead of starting a server.
+        setup_steps: Lines about what the platform would create. They are read once, after the schedule has been
+            checked, so a generator can put off slow work until then.
     """
 
     system: System
     ensemble: Ensemble
     knows_programs: bool = True
     server_steps: Mapping[str, Sequence[str]] | None = None
+    setup_steps: Iterable[str] = ()
 
 
 class Platform:
     """Provides the hosts and the running servers for a plan. Each step may be called on a new instance."""
-
-    can_test_network: ClassVar[bool] = True
-    """Whether a failed connection between two hosts is a problem of the test setup, and not of the system."""
-    setup_advice: ClassVar[str] = "Run `onethrone hosts check` to test the hosts, or"
-    """The start of the advice for a setup that elects no leader. A command that tests the system follows it."""
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
@@ -116,8 +114,8 @@ class Platform:
             heal += ["--directory", directory]
         return f"Fix this by hand, then run `{shlex.join(heal)}`."
 
-    def preview(self, directory: str, *, may_connect: bool) -> PlatformPreview:
-        """Takes the place of `place_system` in a dry run. Only with `may_connect` may it read from the hosts."""
+    def preview(self, directory: str, *, is_untrusted: bool) -> PlatformPreview:
+        """Takes the place of `place_system` in a dry run. For an untrusted plan, it must not connect or run code."""
         has_names = registry.is_lab(host_spec(self.plan.hosts))
         nodes = {
             node.host: Node(node.host, node.sid, "", directory, node.name if has_names else "")
@@ -125,10 +123,6 @@ class Platform:
         }
         ensemble = ensemble_of(self.plan, nodes)
         return PlatformPreview(system_of(self.plan, ensemble), ensemble)
-
-    def describe(self, system: System, *, is_untrusted: bool) -> Iterable[str]:
-        """Returns a dry run's lines about what the platform would create. Nothing in an untrusted plan may be run."""
-        return ()
 
 
 PLATFORMS: ExtensionPoint[PlatformLoaders[TraitsReader, type[Platform]]] = ExtensionPoint("platforms")

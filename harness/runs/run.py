@@ -34,6 +34,7 @@ from onethrone.harness import HarnessError, Message, Option
 from onethrone.harness.hosts.injector_archive import check_actions
 from onethrone.harness.plan import generated_schedule, run_length
 from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schedule_rules import time_slack
 from onethrone.harness.plan.schema import (
     Plan,
     events_of,
@@ -45,7 +46,7 @@ from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.checking import write_verdict
-from onethrone.harness.runs.elections.interface import NoContenderLed
+from onethrone.harness.runs.election_rules import NoContenderLed
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.live_view import screen
 from onethrone.harness.runs.outcome import RunOutcome
@@ -64,7 +65,6 @@ from onethrone.harness.runs.phases.prepare import (
 from onethrone.harness.runs.phases.start import schedule_data_copies, start_cluster
 from onethrone.harness.runs.platform import open_cluster, platform_of
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.harness.runs.scheduling.rules import time_slack
 from onethrone.harness.runs.servers.intake import NoEpochs
 from onethrone.harness.runs.servers.startup import SetupFailed
 from onethrone.harness.systems.logs.log_parsing import IncompleteLog, UnreadableLog

@@ -189,6 +189,8 @@ class Clients(Protocol):
 class RoutedClient(NamedTuple):
     """A client that writes the way an application would: through a proxy, or by asking the Sentinels.
 
+    The plug-in `applications` checks its writes, so a system with such a client lists that in `Profile.plugins`.
+
     Attributes:
         via: The name of that route in the history and the verdict, such as "haproxy:5000".
         sessions: Opens a session from a server's host. Only its `write` is used.

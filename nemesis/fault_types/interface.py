@@ -450,9 +450,7 @@ class FaultType:
             view: The current state of the cluster.
             rng: The source of the fault's random choices.
         """
-        return hosts, self.grudge(
-            hosts, [host for host in view.servers if host not in view.contenders], view.contenders
-        )
+        return hosts, self.grudge(hosts, view.stores, view.contenders)
 
     def grudge(self, hosts: Sequence[str], stores: Sequence[str], clients: Sequence[str]) -> dict[str, list[str]]:
         """Returns the links that a fault without a shape also affects, as the senders for each receiver.

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schedule_rules import ScheduleExtension, UsualFaults
 from onethrone.harness.plan.schema import Plan, service_hosts, time_limit_s
-from onethrone.harness.runs.scheduling.rules import ScheduleExtension, UsualFaults
 from onethrone.nemesis.fault_types.interface import CONVERGED
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Context

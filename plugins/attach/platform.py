@@ -34,10 +34,10 @@ class AttachPlatform(Platform):
         assert isinstance(placed.system, AttachedSystem)
         return AttachedDeployment(self.plan, placed.cluster, placed.system, placed.directory, run, monitor)
 
-    def preview(self, directory: str, *, may_connect: bool) -> PlatformPreview:
-        """Finds the servers if it may connect, but runs none of the system's scripts on the hosts."""
-        if not may_connect:
-            planned = super().preview(directory, may_connect=False)
+    def preview(self, directory: str, *, is_untrusted: bool) -> PlatformPreview:
+        """Finds the servers if the plan is trusted, but runs none of the system's scripts on the hosts."""
+        if is_untrusted:
+            planned = super().preview(directory, is_untrusted=True)
             step = "  finds the server described under [attach], follows its log, and restarts it after each fault"
             return planned._replace(knows_programs=False, server_steps=dict.fromkeys(planned.ensemble.nodes, (step,)))
         spec = host_spec(self.plan.hosts)

@@ -8,7 +8,10 @@ from onethrone.nemesis.extensions import fault_type_owners
 from onethrone.nemesis.faults import CORE_FAULT_TYPES
 
 REVIEWED_FAULT_TYPES = (*CORE_FAULT_TYPES, "delete-pod", "lose-replies")
-"""The fault types whose effect on servers that we did not start is known."""
+"""The fault types whose effect on servers that we did not start is known.
+
+The list names other plug-ins' faults on purpose: with a flag on the fault type, any plug-in could vouch for itself.
+"""
 
 
 def unreviewed_faults(plugins: Collection[str], servers: str) -> dict[str, str]:

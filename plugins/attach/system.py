@@ -88,7 +88,9 @@ class RunningServer:
             restarted, and "network" is for network faults.
         getenv: Returns the value of a variable in its environment, or "".
         run: Runs a script on its host as root, and returns the output. Raises `HostError`. None in a dry run.
-        in_pod: Whether it runs in a Kubernetes pod.
+        access_advice: What to tell the user if its settings cannot be read.
+        lists_coordinators: Whether the system should list the DNS names of the coordinators that the server uses,
+            because the platform can find the hosts behind them.
         gets_clients: Whether the built-in clients will write to it.
     """
 
@@ -105,7 +107,8 @@ class RunningServer:
     irreversible: Mapping[str, str] = field(default_factory=dict)
     getenv: Callable[[str], str] = field(default_factory=lambda: lambda name: "")
     run: Callable[[Script], str] | None = None
-    in_pod: bool = False
+    access_advice: str = ""
+    lists_coordinators: bool = False
     gets_clients: bool = False
 
     @property

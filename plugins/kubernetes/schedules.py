@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schedule_rules import ScheduleExtension, UsualFaults
 from onethrone.harness.plan.schema import Plan, roles_of
-from onethrone.harness.runs.scheduling.rules import ScheduleExtension, UsualFaults
 from onethrone.nemesis.script import Context
 from onethrone.plugins.kubernetes.nemesis.pod_faults import DELETE_POD, PodTraits
 from onethrone.plugins.kubernetes.nemesis.pod_scenarios import POD_SCENARIOS, POD_SLACK, on_pods

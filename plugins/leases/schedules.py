@@ -1,4 +1,4 @@
-"""Replaces the rules for schedules in a lease test (the extension point `scenarios`)."""
+"""The scenarios of a lease test (the extension point `scenarios`), and the rules for its schedules."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.plan.generated_schedule import allowances_s
+from onethrone.harness.plan.schedule_rules import HostBackends, ScheduleExtension, ScheduleRules, UsualFaults
 from onethrone.harness.plan.schema import Plan, events_of, time_limit_s
-from onethrone.harness.runs.scheduling.rules import HostBackends, ScheduleExtension, ScheduleRules, UsualFaults
 from onethrone.nemesis import dns_rounds, generator
 from onethrone.nemesis.faults import FAULT_TYPES, backends_of
 from onethrone.nemesis.schedule import Schedule
@@ -20,7 +20,7 @@ from onethrone.plugins.leases.nemesis import lease_scenarios
 from onethrone.plugins.leases.nemesis.generation import lease_context
 from onethrone.plugins.leases.nemesis.lease_roles import LeaseRoles, usual_candidate_faults, usual_store_faults
 from onethrone.plugins.leases.nemesis.view import LEASE_TARGETS, CandidateView
-from onethrone.plugins.leases.systems.parts import candidates_of, lease_time_s, terms_of, traits_of
+from onethrone.plugins.leases.systems.parts import candidates_of, lease_time_s, traits_of
 from onethrone.systems import System
 
 
@@ -36,11 +36,10 @@ class LeaseSchedules(ScheduleExtension):
         candidates = tuple(candidates_of(system.profile()))
         return CandidateView.of(view, candidates=candidates) if candidates else view
 
-    def rules(self, plan: Plan, system: System) -> ScheduleRules | None:
-        return _LeaseScheduleRules(plan, system) if terms_of(system.profile()) else None
 
+class LeaseScheduleRules(ScheduleRules):
+    """Generates faults for the candidates and their lock service."""
 
-class _LeaseScheduleRules(ScheduleRules):
     @property
     def time_unit_s(self) -> float:
         return lease_time_s(self.profile)

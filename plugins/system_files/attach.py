@@ -10,7 +10,7 @@ import msgspec
 from onethrone.errors import UsageError
 from onethrone.harness.systems.logs.log_parsing import printable
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.attach.system import ACCESS_ADVICE, WHERE, ClientsLockedOut, RunningServer
+from onethrone.plugins.attach.system import WHERE, ClientsLockedOut, RunningServer
 from onethrone.plugins.system_files.in_force import WITH_PORT, ask, combine_answers, hosts_by_shard
 from onethrone.plugins.system_files.tables import AssumedTable, SystemFile
 
@@ -31,7 +31,6 @@ def read_attached_settings(file: SystemFile, servers: Mapping[str, RunningServer
         )
         return AssumedTable(ports=file.ports, notes=notes)
     answers = ask(file, hosts)
-    in_pods = any(server.in_pod for server in servers.values())
     assumed = combine_answers(file, answers, {host: answer.names for host, answer in answers.items()})
     problems = [
         f"{host} is not a voting member, so leave it out"
@@ -50,12 +49,13 @@ def read_attached_settings(file: SystemFile, servers: Mapping[str, RunningServer
             "Alternatively, copy the system file with `onethrone system init --from NAME`, remove [in_force], and "
             "enter the servers' settings in [settings]."
         )
-        if assumed.unreadable and in_pods:
-            remedy = f"{ACCESS_ADVICE} {remedy}"
+        advice = next((server.access_advice for server in servers.values() if server.access_advice), "")
+        if assumed.unreadable and advice:
+            remedy = f"{advice} {remedy}"
         raise UsageError(problem, where=WHERE, remedy=f"Fix this and try again. {remedy}")
     if assumed.no_clients and any(server.gets_clients for server in servers.values()):
         raise ClientsLockedOut(assumed.no_clients)
-    if in_pods:  # the caller finds the pods behind these names
+    if any(server.lists_coordinators for server in servers.values()):
         endpoints = {endpoint for answer in answers.values() for endpoint in answer.coordinators}
         names = {printable(match[1] if (match := WITH_PORT.fullmatch(one)) else one) for one in endpoints}
         assumed = msgspec.structs.replace(assumed, coordinators=(*assumed.coordinators, *sorted(names)))

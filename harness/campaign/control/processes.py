@@ -30,7 +30,7 @@ from onethrone.harness.campaign.workers import (
 )
 from onethrone.harness.plan import speedup, written_schedule
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.runs.scheduling.rules import schedule_rules
+from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import ChildProcess
@@ -125,7 +125,7 @@ class JobProcesses:
         """
         available_s = self._session.time.left_s() - OVERHEAD_S
         with _as_os_error():
-            time_unit_s = schedule_rules(run, system_of(run)).time_unit_s
+            time_unit_s = rules_of(system_of(run)).schedules(run).time_unit_s
         schedule = confirmation.shortened(whole, last_fault, available_s, time_unit_s)
         spec.is_shortened = schedule is not whole
         spec.omits_suspect_faults = confirmation.omits_first_faults(schedule, whole)

@@ -58,7 +58,7 @@ from onethrone.harness.reproduce.shrink_on_hosts import case_folder
 from onethrone.harness.reproduce.shrink_on_hosts.suspects import Suspects, condensed
 from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import CONFIRMATIONS, ShrunkOnHosts
-from onethrone.harness.runs.scheduling.rules import schedule_rules
+from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.scheduling.run_schedule import impossible_faults, over_limits
 from onethrone.harness.runs.series import goals
 from onethrone.harness.runs.series.record import RunRecord
@@ -102,9 +102,9 @@ class HostSearch:
 
         See `shrink_on_hosts` for the arguments.
         """
-        rules = schedule_rules(plan, system_of(plan))
+        rules = rules_of(system_of(plan)).schedules(plan)
         self._time_unit_s, self._keeps_cause = rules.time_unit_s, rules.profile.election.shrink_keeps_cause
-        schedule = schedule.in_units_of(self._time_unit_s) if self._time_unit_s else schedule
+        schedule = schedule.in_units_of(self._time_unit_s)
         self._plan, self._original, self._guarantees, self._folder = plan, schedule, guarantees, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
         self._codes = suspects.codes if self._keeps_cause else frozenset()

@@ -166,7 +166,7 @@ class FaultRouter:
         profile, server = self._system.profile(), self._installation.servers[host]
         ports = {port.number for port in profile.ports if port.protocol == "tcp" and not port.peers}
         ports = ports.union([server.client_port or profile.default_port]) - {0}
-        peers = [name for name in self._installation.servers if name not in self._monitor.contenders]
+        peers = self._monitor.servers_among(self._installation.servers)
         spared = [address for name in peers for address in self._cluster.addresses[name]]
         return {"ports": sorted(ports), "spared": spared, "user": server.user}
 

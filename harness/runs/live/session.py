@@ -57,7 +57,7 @@ class LiveSession:
         context = self._context
         return {
             "hosts": list(context.host_names),
-            "servers": [host for host in context.host_names if host not in context.monitor.contenders],
+            "servers": context.monitor.servers_among(context.host_names),
             "services": self._service_names(),
             "members_can_change": has_changing_members(context.plan, context.system),
             "folder": str(context.folder.path.absolute()),

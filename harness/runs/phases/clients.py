@@ -7,7 +7,6 @@ from collections.abc import Callable
 
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.plan import custom
-from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.faults.loads import Loads
 from onethrone.harness.runs.phases.context import RunContext
@@ -44,7 +43,7 @@ def create_built_in_workload(context: RunContext) -> Workload | None:
     if clients is None or not plan.workload.is_default:
         return None
     connect = _make_connector(context)
-    is_disposable = platform_traits(plan).is_disposable
+    is_disposable = context.platform.is_disposable
     may_run_fast = clients.lightweight and is_disposable
     default_rate_per_s = None if may_run_fast else GENTLE_RATE_PER_S
     options = WorkloadOptions(
@@ -87,7 +86,7 @@ def create_custom_workload(context: RunContext) -> Workload | None:
     from onethrone.harness.workloads.custom import CustomOperations
 
     port = custom.load(plan.workload.custom_client, "workload").port
-    hosts = [host for host in context.host_names if host not in context.monitor.contenders] or context.host_names
+    hosts = context.monitor.servers_among(context.host_names) or context.host_names
     hosts = [host for host in hosts if host not in context.run_op.without_data]
     endpoints = context.resources.enter_context(Endpoints(context.cluster, context.system))
     endpoint_by_host = {host: endpoints.endpoint(host, port) for host in hosts}

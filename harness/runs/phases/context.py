@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from onethrone.checker.model.schema import EarlyStop, RunOp
 from onethrone.harness import HarnessError
+from onethrone.harness.plan.platform import PlatformTraits
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -16,10 +17,9 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.activity import Activity, ActivityContext
 from onethrone.harness.runs.cluster import ConnectedHosts
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.elections.interface import ElectionRules, RunWatch
+from onethrone.harness.runs.election_rules import ElectionRules, RunWatch
 from onethrone.harness.runs.error_text import summarize_errors
 from onethrone.harness.runs.member_changes import MemberChanges
-from onethrone.harness.runs.platform import Platform
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.interface import System
 from onethrone.harness.util.terminal.progress import Progress
@@ -38,7 +38,7 @@ class RunContext:
     """The hosts of all servers, spares and contenders."""
     cluster: ConnectedHosts
     system: System
-    platform: Platform
+    platform: PlatformTraits
     rules: ElectionRules
     recorder: Recorder
     monitor: ClusterMonitor

@@ -17,7 +17,6 @@ from typing import NoReturn
 
 from onethrone.checker.text.plural import plural
 from onethrone.harness import HarnessError, Message, Text, joined
-from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.network_check import find_network_problems
@@ -38,7 +37,7 @@ def exited_servers(context: RunContext) -> list[str]:
     processes = context.monitor.processes
     exited = [name for name in context.servers if processes.all_exited([name])]
     exited = [name for name in exited if not processes.last_stop(name).get("restarts")]
-    if 0 < len(exited) < len(context.servers) and not platform_traits(context.plan).manages_servers:
+    if 0 < len(exited) < len(context.servers) and not context.platform.manages_servers:
         return []
     return exited
 

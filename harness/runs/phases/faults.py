@@ -7,16 +7,16 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from onethrone.harness import HarnessError
-from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schedule_rules import time_slack
 from onethrone.harness.plan.schema import time_limit_s
-from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.activity import rules_of
+from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.driver_rules import StopRules, WaitRules
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver
-from onethrone.harness.runs.scheduling.rules import schedule_rules, time_slack
 from onethrone.harness.runs.servers.releases import Releases, check_same_guarantees
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.workloads.workers import Workload
@@ -118,7 +118,7 @@ def inject_live_faults(
 
 def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | None) -> NemesisDriver:
     plan = context.plan
-    replaces_hosts = platform_traits(plan).provides_hosts
+    replaces_hosts = context.platform.provides_hosts
     return NemesisDriver(
         schedule,
         context.member_changes.send_all,
@@ -171,7 +171,7 @@ def _log_untried_faults(context: RunContext, schedule: Schedule, already_logged:
     """
     line = ""
     if not (context.plan.nemesis.schedule or context.plan.nemesis.scenarios):
-        line = schedule_rules(context.plan, context.system).describe_untried(schedule) or ""
+        line = rules_of(context.system).schedules(context.plan).describe_untried(schedule) or ""
     if line != already_logged:
         context.progress.log(line)
     return line

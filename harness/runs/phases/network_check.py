@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from onethrone.harness.hosts import reachability
-from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.runs.phases.context import RunContext
 
 
@@ -17,7 +16,7 @@ def find_network_problems(context: RunContext) -> dict[str, str]:
         return {}
     cluster = context.cluster
     # Servers that somebody else has started keep running, so their ports are still in use.
-    ports = context.system.profile().ports if platform_traits(context.plan).manages_servers else ()
+    ports = context.system.profile().ports if context.platform.manages_servers else ()
     remotes = {host: cluster.remotes[host] for host in cluster.servers}
     result = reachability.recheck(remotes, cluster.current_addresses, ports, cluster.privilege)
     by_host: dict[str, list[str]] = {}

@@ -31,10 +31,9 @@ from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs import programs
-from onethrone.harness.runs.activity import activities_of
+from onethrone.harness.runs.activity import activities_of, rules_of
 from onethrone.harness.runs.cluster import ConnectedHosts
-from onethrone.harness.runs.elections import rules_of
-from onethrone.harness.runs.elections.interface import ElectionRules
+from onethrone.harness.runs.election_rules import ElectionRules
 from onethrone.harness.runs.phases.context import RunContext
 from onethrone.harness.runs.phases.faults import LiveHandler
 from onethrone.harness.runs.platform import PlacedSystem, Platform
@@ -191,8 +190,9 @@ def begin_history(run: RunAttempt, setup: InstalledSystem, faults: ChosenFaults)
         for activity in activities:
             for notice in activity.notices(run_op, is_live=run.live is not None):
                 progress.announce(notice)
+        platform = platform_traits(plan)
         # A platform with its own hosts brings them back at its own pace, so even a fixed schedule has to wait.
-        needs_watch = faults.schedule.conditional or run_op.fast_deadlines or platform_traits(plan).provides_hosts
+        needs_watch = faults.schedule.conditional or run_op.fast_deadlines or platform.provides_hosts
         watch = rules.watch(recorder, monitor, first_op) if needs_watch else None
         progress.start_clock()
         yield RunContext(
@@ -202,7 +202,7 @@ def begin_history(run: RunAttempt, setup: InstalledSystem, faults: ChosenFaults)
             host_names=all_hosts(plan),
             cluster=setup.cluster,
             system=setup.system,
-            platform=run.platform,
+            platform=platform,
             rules=rules,
             recorder=recorder,
             monitor=monitor,

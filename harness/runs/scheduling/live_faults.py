@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, plugins_of, roles_of
+from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.scheduling import run_schedule
-from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.systems.services import WithServices
 from onethrone.nemesis import SEED_MAX, generator, scenarios, target_lists
@@ -99,7 +99,7 @@ class LiveFaults:
         if plan.workload.custom_client:
             for own in self.capabilities.values():
                 own[CLIENTS.name] = "a custom workload runs in the test process, where the controller cannot control it"
-        unit_s = schedule_rules(plan, system).time_unit_s
+        unit_s = rules_of(system).schedules(plan).time_unit_s
         learners = {*ensemble.observers, *profile.roles.learners}
         servers = max(len(self._hosts) - len(learners), 0 if unit_s or profile.replication else SERVERS_MIN)
         empty = replace(Schedule.fault_phase_only(servers=servers, seed=plan.seed), until=CONVERGED, time_unit_s=unit_s)

@@ -36,7 +36,7 @@ from msgspec.structs import replace
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.runs.scheduling import run_schedule
 from onethrone.harness.runs.scheduling.driver_rules import WaitRules
 from onethrone.harness.runs.scheduling.live_faults import LiveFaults

@@ -49,7 +49,7 @@ from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.hosts.injectors import STEP_DEADLINE_S
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.runs.scheduling.driver_rules import NO_EARLY_STOP, USUAL_WAITS, StopRules, WaitRules
 from onethrone.harness.runs.scheduling.rejoins import Rejoins
 from onethrone.harness.util.process import signals

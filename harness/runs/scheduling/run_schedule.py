@@ -41,6 +41,7 @@ from onethrone.harness.plan.checks import (
 )
 from onethrone.harness.plan.hosts import host_spec, spares_of
 from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schedule_rules import schedule_extensions
 from onethrone.harness.plan.schema import (
     Plan,
     ensemble_of,
@@ -53,9 +54,7 @@ from onethrone.harness.plan.schema import (
     system_of,
 )
 from onethrone.harness.results.run_op import client_guarantees, run_value, with_plugins
-from onethrone.harness.runs.activity import activities_of
-from onethrone.harness.runs.elections import rules_of
-from onethrone.harness.runs.scheduling.rules import schedule_extensions, schedule_rules
+from onethrone.harness.runs.activity import activities_of, rules_of
 from onethrone.harness.runs.servers import releases
 from onethrone.harness.systems import mixed, services
 from onethrone.harness.systems.interface import (
@@ -245,7 +244,7 @@ def weaknesses(plan: Plan) -> Iterator[str]:
     if not schedule.faults:
         yield "the schedule has no faults, so the run cannot pass"
     elif not schedule.unknown_hosts(roles_of(plan, system).hosts):
-        yield from schedule_rules(plan, system).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
+        yield from rules_of(system).schedules(plan).weaknesses(schedule, run_op_value(plan, system, ensemble_of(plan)))
 
 
 def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | None = None) -> dict[str, dict[str, str]]:
@@ -326,7 +325,7 @@ def _why_no_clients(system: System, host: str, plan: Plan) -> str:
 
 def usual_fault_types(system: System, has_spares: bool = False) -> list[str]:
     """Returns the fault types that a generated schedule for this system uses by default."""
-    return schedule_rules(Plan(), system).usual_fault_types(has_spares)
+    return rules_of(system).schedules(Plan()).usual_fault_types(has_spares)
 
 
 def impossible_fault_types(system: System, capabilities: Capabilities, plugins: Collection[str] = ()) -> dict[str, str]:
@@ -390,7 +389,9 @@ def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capab
     if platform.default_fault_types is not None:
         known = fault_types_of(plugins_of(plan, system))  # an unused plug-in must not show up in the history
         return {name: why for name, why in {**impossible, **platform.unsupported_faults}.items() if name in known}
-    return {name: impossible[name] for name in schedule_rules(plan, system).usual_fault_types() if name in impossible}
+    return {
+        name: impossible[name] for name in rules_of(system).schedules(plan).usual_fault_types() if name in impossible
+    }
 
 
 def describe_unsupported_on_hosts(
@@ -429,7 +430,7 @@ def choose(
         schedule, left_out = _generate(plan, system, _available_backends(of_servers), ensemble)
     else:
         check_roles(plan, system, fixed_schedule)
-        schedule, left_out = fixed_schedule.in_units_of(schedule_rules(plan, system).time_unit_s), ""
+        schedule, left_out = fixed_schedule.in_units_of(rules_of(system).schedules(plan).time_unit_s), ""
     view, whole = roles_of(plan, system), _with_services(plan, system)
     inapplicable = {
         fault_type: why
@@ -574,7 +575,7 @@ def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], 
     """
     capabilities = _capabilities_for_generator(plan, capabilities)
     try:
-        generated = schedule_rules(plan, system).generate(capabilities, run_op_value(plan, system, ensemble))
+        generated = rules_of(system).schedules(plan).generate(capabilities, run_op_value(plan, system, ensemble))
     except TooShort as error:
         why = f"\n{run_length.explanation(plan, system)}" if run_length.is_too_slow(plan, system) else ""
         remedy = "If you use a plan, the time limit is `limit_s` under [time]."
@@ -613,7 +614,7 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
         _capabilities_for_generator(plan, _available_backends(capabilities)),
         impossible_fault_types(system, capabilities, plugins_of(plan, system)),
     )
-    context = schedule_rules(plan, system).context(present, run_op_value(plan, system, ensemble))
+    context = rules_of(system).schedules(plan).context(present, run_op_value(plan, system, ensemble))
     lacks = {name: each.why_not(context) for name, each in scenarios_of(context.plugins).items() if each.suits(context)}
     return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
 
@@ -621,7 +622,7 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
 def pairs(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, float]:
     """Maps the name of each fault pair that the plan can generate to its selection weight. Raises ScheduleError."""
     present = _capabilities_for_generator(plan, _available_backends(_of_servers(capabilities, ensemble)))
-    return possible_pairs(schedule_rules(plan, system).context(present, run_op_value(plan, system, ensemble)))
+    return possible_pairs(rules_of(system).schedules(plan).context(present, run_op_value(plan, system, ensemble)))
 
 
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
@@ -747,7 +748,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         value = _with_own_deadlines(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
     value["lease_s"] = plan.nemesis.heal_after_s  # the name that histories have always had
     value = rules_of(system).amend_run_op(value, plan, ensemble)
-    return with_plugins(value, {*plugins_of(plan), *profile.plugins}, profile.clients)
+    return with_plugins(value, {*plugins_of(plan), *profile.plugins})
 
 
 def _add_workload(value: dict[str, Any], plan: Plan, profile: Profile) -> None:

@@ -32,6 +32,8 @@ def read_traits(plan: Plan) -> PlatformTraits | None:
         ),
         manages_servers=False,
         why_not_configurable="the servers' settings come from your manifests or chart, and can only be changed there",
+        can_test_network=False,  # a NetworkPolicy may block our test, and is part of the system under test
+        setup_advice="Check the `members` selector and your NetworkPolicies, or run",
         is_disposable=not table.namespace,
         unsupported_faults=_outsiders_faults(plan) | table.pod_traits.unsupported,
         default_fault_types=tuple(table.pod_traits.default_fault_types),

@@ -17,7 +17,7 @@ from onethrone.harness.systems.services import unwrapped
 from onethrone.plugins.attach.client_setup import prepare_clients
 from onethrone.plugins.attach.configuration import FoundCluster, read_cluster, resolve_on
 from onethrone.plugins.attach.finding import find_by, find_servers, with_scripts
-from onethrone.plugins.attach.system import AttachedSystem, RunningServer
+from onethrone.plugins.attach.system import ACCESS_ADVICE, AttachedSystem, RunningServer
 from onethrone.plugins.kubernetes.cluster import coordinators, traits
 from onethrone.plugins.kubernetes.cluster.pods import dns_names
 from onethrone.plugins.kubernetes.cluster.startup import SelectedPods
@@ -117,7 +117,7 @@ def _find_in_pod(cluster: ConnectedHosts, host: str) -> RunningServer | str:
 def _as_member(plan: Plan, cluster: ConnectedHosts, server: RunningServer, gets_clients: bool) -> RunningServer:
     address, members = cluster.addresses[server.host][0], " ".join(plan.hosts.names)
     server = with_scripts(server, cluster, plan.hosts.directory, ONETHRONE_POD=address, ONETHRONE_MEMBERS=members)
-    return replace(server, in_pod=True, gets_clients=gets_clients)
+    return replace(server, access_advice=ACCESS_ADVICE, lists_coordinators=True, gets_clients=gets_clients)
 
 
 def _connect(cluster: ConnectedHosts, host: str, port: int) -> SocketLike:

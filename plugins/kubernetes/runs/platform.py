@@ -24,9 +24,6 @@ from onethrone.systems import System
 class KubernetesPlatform(Platform):
     """Installs the system on the user's cluster, or finds it there."""
 
-    can_test_network = False  # a NetworkPolicy may block our test, and is part of the system under test
-    setup_advice = "Check the `members` selector and your NetworkPolicies, or run"
-
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
         self._table = kubernetes_of(plan)
@@ -61,11 +58,13 @@ class KubernetesPlatform(Platform):
             return "Replace these pods with `kubectl delete pod`, one at a time."
         return None
 
-    def preview(self, directory: str, *, may_connect: bool) -> PlatformPreview:
+    def preview(self, directory: str, *, is_untrusted: bool) -> PlatformPreview:
         """Returns the plan's system, because even reading the real one would take privileged pods."""
-        return super().preview(directory, may_connect=False)._replace(knows_programs=False)
+        planned = super().preview(directory, is_untrusted=is_untrusted)
+        steps = self._setup_steps(planned.system, is_untrusted=is_untrusted)
+        return planned._replace(knows_programs=False, setup_steps=steps)
 
-    def describe(self, system: System, *, is_untrusted: bool) -> Iterator[str]:
+    def _setup_steps(self, system: System, *, is_untrusted: bool) -> Iterator[str]:
         """Yields lines about what the run would create on Kubernetes."""
         if is_untrusted:  # rendering its manifests or chart could download files
             yield f"Starts PRIVILEGED pods with the image {self._table.image} on your Kubernetes cluster."

@@ -156,6 +156,6 @@ class LeaseScriptRules(ScriptRules):
 
 def roles_in(context: Context) -> LeaseRoles:
     """Returns the lock service and the candidates in the context of a lease test."""
-    rules = context.find(LeaseScriptRules)
-    assert rules is not None
+    rules = context.rules(ScriptRules)
+    assert isinstance(rules, LeaseScriptRules)
     return rules.lease_roles

@@ -36,7 +36,7 @@ from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.scenario import Scenario, ScenarioSign, scenario, scenarios_in
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.script import GAP, Among, Context, Impossible, ScenarioScript
+from onethrone.nemesis.script import GAP, Among, Context, Impossible, ScenarioScript, ScriptRules
 from onethrone.nemesis.targets import STORE, STORE_LEADER
 from onethrone.plugins.leases.nemesis.lease_roles import (
     OUTLASTS_LEASE,
@@ -72,7 +72,7 @@ def _lease_scenario(
     """Like `scenario`, for lease tests whose lock service `suits` the scenario."""
 
     def lacks(context: Context) -> str | None:
-        if context.find(LeaseScriptRules) is None:
+        if not isinstance(context.rules(ScriptRules), LeaseScriptRules):
             return "candidates that compete for a lease"
         return None if suits(roles_in(context)) else "another type of lock service (docs/leases.md)"
 

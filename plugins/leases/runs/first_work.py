@@ -17,7 +17,7 @@ from onethrone.harness import Message, Option, Text, joined
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.elections.interface import NoContenderLed
+from onethrone.harness.runs.election_rules import NoContenderLed
 from onethrone.harness.runs.servers.boot_timeout import more_time_advice
 from onethrone.harness.systems.logs.log_parsing import LOG_FILES_REMEDY, by_hosts, printable
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor

@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.checker.history import Op
-from onethrone.checker.live.watch import PAST_DEADLINE, longest_clock_ns
+from onethrone.checker.live.watch import PAST_DEADLINE
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import check
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.election_rules import ElectionRules, RunWatch
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
@@ -22,6 +22,7 @@ from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
 from onethrone.plugins.leases.runs.first_work import await_first_work
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 from onethrone.plugins.leases.runs.run_op import with_lease
+from onethrone.plugins.leases.schedules import LeaseScheduleRules
 from onethrone.plugins.leases.systems.parts import candidates_of
 from onethrone.systems import Ensemble, System
 
@@ -29,13 +30,16 @@ CATCH_UP_S = 10.0
 """Seconds that the hosts get to send their latest work reports."""
 
 
-class LeaseRules:
+class LeaseRules(ElectionRules):
     """The `ElectionRules` for candidates that compete for a lease."""
 
     def __init__(self, system: System, lease: LeaseTerms) -> None:
-        self._system = system
-        self._profile = system.profile()
+        super().__init__(system)
         self._lease = lease
+
+    def schedules(self, plan: Plan) -> LeaseScheduleRules:
+        """Returns the rules for faults that are timed in leases."""
+        return LeaseScheduleRules(plan, self.system)
 
     def describe_start(self) -> str:
         """Returns the progress message for waiting until the lock service is ready."""
@@ -47,13 +51,13 @@ class LeaseRules:
 
     def amend_run_op(self, value: dict[str, Any], plan: Plan, ensemble: Ensemble) -> dict[str, Any]:
         """Adds the lease and its candidates."""
-        return with_lease(value, plan, self._profile, ensemble)
+        return with_lease(value, plan, self.profile, ensemble)
 
     def create_monitor(
         self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress
     ) -> ClusterMonitor:
         """Returns the monitor that tracks who leads on `hosts`, which include the `spares`."""
-        candidates, word = candidates_of(self._profile), self._profile.words.epoch
+        candidates, word = candidates_of(self.profile), self.profile.words.epoch
         return LeaseMonitor(
             recorder, hosts, run.learners, progress, word, candidates=candidates, lease=self._lease, spares=spares
         )
@@ -62,7 +66,7 @@ class LeaseRules:
         """Starts all candidates, and waits until one works as leader. Raises NoWorkReported and HostError."""
         deployment.start(monitor.contenders, deadline_s)
         monitor.log("started the candidates; waiting for one to work as leader")
-        await_first_work(deployment, LeaseMonitor.of(monitor), self._profile, str(logs))
+        await_first_work(deployment, LeaseMonitor.of(monitor), self.profile, str(logs))
 
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:
         """Returns a reason to skip all faults if several candidates already seem to work at once, or else None.
@@ -81,7 +85,7 @@ class LeaseRules:
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """Returns the seconds for the lock service to start, an old lease to expire, and a candidate to take over."""
-        store_s = (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
+        store_s = super().leader_timeout_s(run)
         return store_s + PAST_DEADLINE * (
             self._lease.duration_s + (lease_terms(run) or self._lease).failover_deadline_s
         )

@@ -25,9 +25,9 @@ from onethrone.checker.verdict import Verdict
 from onethrone.extension import offers_to
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.schema import Plan, host_names, plugins_of, system_of
+from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.outcome import RunOutcome
 from onethrone.harness.runs.run import execute
-from onethrone.harness.runs.scheduling.rules import schedule_rules
 from onethrone.harness.runs.scheduling.run_schedule import generate
 from onethrone.harness.runs.servers.boot_timeout import declared_s
 from onethrone.harness.util.filesystem.files import temporary_folder
@@ -102,7 +102,7 @@ def schedule_for(system: System, hosts: Sequence[str], *, has_spares: bool = Fal
         majority_recovery_s=GAP_S,
         full_recovery_s=GAP_S,
         until=CONVERGED,
-        time_unit_s=schedule_rules(Plan(), system).time_unit_s,
+        time_unit_s=rules_of(system).schedules(Plan()).time_unit_s,
     )
 
 

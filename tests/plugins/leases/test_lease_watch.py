@@ -15,7 +15,7 @@ from onethrone.checker.history import Op
 from onethrone.harness import Text
 from onethrone.harness.results.cluster_status import ClusterStatus
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.plugins.leases.checker.run_part import LeaseTerms

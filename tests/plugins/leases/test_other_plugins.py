@@ -9,9 +9,10 @@ import pytest
 from onethrone.checker.model.schema import RunOp
 from onethrone.declarations.scenarios import ScenarioNames
 from onethrone.harness import UsageError
+from onethrone.harness.plan.schedule_rules import ScheduleExtension, UsualFaults
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.options import plan_of
-from onethrone.harness.runs.scheduling.rules import ScheduleExtension, UsualFaults, schedule_rules
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.nemesis.faults import backends_of
 from onethrone.nemesis.script import Context
@@ -35,7 +36,7 @@ def test_a_plugin_changes_the_fault_types_and_the_context(faults: list[str] | No
     with installed_plugins(gentle), ExitStack() as resources:
         plan, _ = plan_of(options, resources, dry_run=True)
         system, backends = system_of(plan), dict.fromkeys(host_names(plan), backends_of(()))
-        context = schedule_rules(plan, system).context(backends, run_op_value(plan, system, ensemble_of(plan)))
+        context = rules_of(system).schedules(plan).context(backends, run_op_value(plan, system, ensemble_of(plan)))
     assert (set(context.fault_types), context.max_down) == ({left}, 1)
 
 

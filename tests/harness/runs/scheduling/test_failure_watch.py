@@ -15,7 +15,7 @@ from onethrone.checker.live.watch import ConvergenceWatch
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.elections.interface import RunWatch
+from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.runs.scheduling.driver_rules import StopRules
 from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from onethrone.harness.runs.scheduling.nemesis_driver import NemesisDriver

@@ -1,8 +1,8 @@
 """The steps of a run that depend on the kind of election (`checker.model.election_kinds`).
 
-By default, the servers elect a leader among themselves (`ServerRules`). In a plug-in's kind of election, other
-processes may compete for the leadership, and only use the servers to do so. Those processes are the *contenders*. The
-plug-in supplies its rules through `Activity.election_rules`.
+By default, the servers elect a leader among themselves. In a plug-in's kind of election, other processes may compete
+for the leadership, and only use the servers to do so. Those processes are the *contenders*. The plug-in returns a
+subclass of `ElectionRules` from `Activity.election_rules`, and `harness.runs.activity.rules_of` selects it.
 
 Example:
 
@@ -16,19 +16,24 @@ import threading
 from collections import deque
 from collections.abc import Collection, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from onethrone.checker.history import Op
 from onethrone.checker.live.recovery_conditions import PendingRestarts
-from onethrone.checker.live.watch import Watch
+from onethrone.checker.live.watch import ConvergenceWatch, Watch, longest_clock_ns
 from onethrone.checker.model.schema import RunOp
+from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
+from onethrone.harness.plan.schedule_rules import ScheduleRules
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.systems.interface import Ensemble
+from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.terminal.progress import Progress
+
+REPORT_LAG_S = 0.15
+"""Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
 
 
 class RunWatch:
@@ -92,22 +97,34 @@ class NoContenderLed(UsageError):
     """A short text for the log."""
 
 
-class ElectionRules(Protocol):
-    """The steps of a run that depend on the kind of election, for one system."""
+class ElectionRules:
+    """The steps of a run that depend on the kind of election. These defaults are for an election among servers."""
+
+    def __init__(self, system: System) -> None:
+        self.system = system
+        self.profile = system.profile()
+
+    def schedules(self, plan: Plan) -> ScheduleRules:
+        """Returns the rules that generate and review the plan's schedule."""
+        return ScheduleRules(plan, self.system)
 
     def describe_start(self) -> str:
         """Returns the progress message to show once the servers have been started."""
+        return "started the servers; waiting for the first leader"
 
     def describe_failed_start(self, problem: str) -> str:
         """Returns the error message for servers that elected no first leader because of `problem`."""
+        return problem
 
     def amend_run_op(self, value: dict[str, Any], plan: Plan, ensemble: Ensemble) -> dict[str, Any]:
         """Returns the value of the `run` op, completed with this kind of election's own fields and deadlines."""
+        return value
 
     def create_monitor(
         self, recorder: Recorder, hosts: Sequence[str], spares: Collection[str], run: RunOp, progress: Progress
     ) -> ClusterMonitor:
         """Returns the monitor that tracks who leads on `hosts`, which include the `spares`."""
+        return ClusterMonitor(recorder, hosts, run.learners, progress, self.profile.words.epoch, spares=spares)
 
     def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """Starts the contenders, if there are any, and returns when one of them leads.
@@ -125,12 +142,16 @@ class ElectionRules(Protocol):
 
     def objection(self, deployment: Deployment, monitor: ClusterMonitor, history: Path) -> str | None:
         """Returns why the run cannot pass whatever faults follow, or None. Call it just before the first fault."""
+        return None
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
         """Returns a watch that listens to the recorder.  Call this right after recording `run_op`, the first op."""
+        return RunWatch(ConvergenceWatch(self.profile.timing.detect_s, REPORT_LAG_S), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """Returns the seconds after which somebody must lead, even if every process has just been started."""
+        return (run.boot_deadline_ns + longest_clock_ns(run)) / 1e9
 
     def describe_end(self, monitor: ClusterMonitor) -> str | None:
         """Returns a progress message that summarizes the run's leaders, or None if there is nothing to say."""
+        return f"{plural(monitor.epochs, monitor.epoch_word)} had an established leader" if monitor.epochs else None

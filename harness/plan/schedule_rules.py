@@ -1,6 +1,6 @@
 """Translates a plan and its system into the terms of the schedule generator, with the help of the run's plug-ins.
 
-Example: `schedule_rules(plan, system).generate(capabilities, run_value)`.
+The kind of election supplies the rules: `rules_of(system).schedules(plan).generate(capabilities, run_value)`.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan import generated_schedule
 from onethrone.harness.plan.platform import platform_traits
+from onethrone.harness.plan.schedule_weaknesses import weaknesses_of
 from onethrone.harness.plan.schema import Plan, RoleSource, events_of, plugins_of, time_limit_s
-from onethrone.harness.runs.scheduling.weaknesses import weaknesses_of
 from onethrone.harness.systems.interface import ServerSpec, System
 from onethrone.nemesis import generator
 from onethrone.nemesis.dns_rounds import DNS
@@ -21,7 +21,7 @@ from onethrone.nemesis.faults import fault_types_of
 from onethrone.nemesis.member_rounds import MembershipOptions
 from onethrone.nemesis.scenario import scenario_sets
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.script import SUPPORTING, Context
+from onethrone.nemesis.script import Context
 
 HostBackends = Mapping[str, Collection[str]]
 """The names of each host's available fault back ends."""
@@ -33,10 +33,6 @@ class ScheduleExtension(RoleSource):
     A run uses a plug-in as soon as it names one of its fault types or scenarios. So each method has to check that the
     plan really has the plug-in's feature.
     """
-
-    def rules(self, plan: Plan, system: System) -> ScheduleRules | None:
-        """Returns rules that replace the core's, if the system has this plug-in's kind of election."""
-        return None
 
     def client_hosts(self, plan: Plan) -> tuple[str, ...]:
         """Returns the hosts on which the plug-in runs clients that find the cluster by DNS name."""
@@ -132,13 +128,12 @@ class ScheduleRules:
 
     def _fault_types(self, capabilities: HostBackends) -> tuple[list[str], list[str]]:
         """Returns the random and the supporting fault types. Every host must support them, since any may lead."""
-        plan, system, platform = self.plan, self.system, platform_traits(self.plan)
+        plan, system = self.plan, self.system
         common = set.intersection(*map(set, capabilities.values()))
         generator.check_fault_types(plan.nemesis.faults, common)
         usual = UsualFaults(
             tuple(self.usual_fault_types(bool(plan.hosts.spares), common)),
-            # Servers that somebody else runs get only the faults that they expect, unless their platform knows better.
-            SUPPORTING if platform.manages_servers or platform.default_fault_types is not None else (),
+            platform_traits(plan).supporting_fault_types,
             frozenset(name for host in capabilities for name in system.server(host).unsupported_faults),
         )
         usual = self.extend_fault_types(usual)
@@ -169,14 +164,6 @@ class ScheduleRules:
 def schedule_extensions(plugins: Collection[str]) -> list[ScheduleExtension]:
     """Loads the extensions of these plug-ins."""
     return [each for each in scenario_sets(plugins) if isinstance(each, ScheduleExtension)]
-
-
-def schedule_rules(plan: Plan, system: System) -> ScheduleRules:
-    """Returns the rules for this system's kind of election."""
-    for extension in schedule_extensions(plugins_of(plan, system)):
-        if rules := extension.rules(plan, system):
-            return rules
-    return ScheduleRules(plan, system)
 
 
 def time_slack(plan: Plan, system: System) -> int:
