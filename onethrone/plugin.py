@@ -21,6 +21,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from onethrone.declarations.planning import Planning
 from onethrone.extension import Declaration, Loader, Named, Offer
 
 if TYPE_CHECKING:
@@ -106,26 +107,6 @@ class Campaigning:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Planning:
-    """What a plug-in does with plans. A simple plan key needs none of it, or only `rules`."""
-
-    rules: Loader[PlanRules] | None = None
-    """Validates a plan, and adapts the system that is created from it."""
-    steps: Loader[OptionSteps] | None = None
-    """Turns options into a plan, if setting a key is not enough."""
-    key_files: Loader[KeyFiles] | None = None
-    """Finds and saves the files that the plug-in's plan keys name."""
-    system_inputs: Loader[SystemInputs] | None = None
-    """Finds and saves the files that belong to a file of the plug-in's `system_loaders`."""
-    packing: Loader[Packing] | None = None
-    """Keeps the secrets and local paths in such files out of a pack."""
-    rank: int = 50
-    """The `rules` and `packing` of a lower rank apply first. Platforms have 10, and added services have 90."""
-    file: str = ""
-    """A plan next to a file with this name gets `steps`, even if it does not name the plug-in."""
-
-
-@dataclass(frozen=True, kw_only=True)
 class Plugin(Declaration):
     """The declaration of a plug-in. Each field here is one extension point, and all of them are optional."""
 
@@ -143,7 +124,7 @@ class Plugin(Declaration):
     """Options of `onethrone run`, of other commands, and of the Python API."""
     plan_keys: tuple[PlanKey, ...] = ()
     """Top-level keys or tables of a plan."""
-    planning: tuple[Planning, ...] = ()
+    planning: tuple[Planning[PlanRules, OptionSteps, KeyFiles, SystemInputs, Packing], ...] = ()
     """Completes, validates, saves and packs plans."""
 
     # ---- Systems

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Protocol
 
-from onethrone.extension import ExtensionPoint, Loader, Parts
+from onethrone.declarations.planning import Planning
+from onethrone.extension import ExtensionPoint, Parts
 from onethrone.harness import Text
 from onethrone.harness.plan import keys
 from onethrone.harness.util.formats.toml import Document, Problem
@@ -15,19 +15,12 @@ from onethrone.harness.util.formats.toml import Document, Problem
 class KeyFiles:
     """Handles the files under a plug-in's plan keys. Override what you need.
 
-    The first four methods see a plan before it is trusted or decoded. So its values may have any type, and nothing may
+    The first two methods see a plan before it is trusted or decoded. So its values may have any type, and nothing may
     be executed. The others get the `parts` of a plan, and return them with the plug-in's part replaced.
     """
 
     def refuse_as_plan(self, document: Document, path: Path) -> None:
         """Raises UsageError if a plan with unknown keys is really one of the plug-in's files."""
-
-    def resolve_paths(self, table: Document, folder: Path) -> None:
-        """Makes the paths of saved copies absolute, in place, if a pack may put markers into those copies."""
-
-    def copy_folders(self, table: Document) -> list[Path]:
-        """Returns the folders with such copies. Their names must end in `.files`."""
-        return []
 
     def named_files(self, key: str, value: str, folder: Path) -> dict[Path, str]:
         """Maps each file that an unsafe value names to its heading in the listing, which may be empty.
@@ -53,13 +46,7 @@ class KeyFiles:
         return [], []
 
 
-# Stands for `onethrone.plugin.Planning`, which the core may not import.
-class _Declared(Protocol):
-    @property
-    def key_files(self) -> Loader[KeyFiles] | None: ...
-
-
-_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+_PLANNING: ExtensionPoint[Planning[object, object, KeyFiles, object, object]] = ExtensionPoint("planning")
 
 
 def of_keys(names: Iterable[str]) -> list[KeyFiles]:

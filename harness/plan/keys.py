@@ -6,7 +6,7 @@ a part that has its default value, so a table that is merely present does not sw
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
 import msgspec
@@ -60,6 +60,16 @@ def owners(names: Iterable[str]) -> list[str]:
     """Returns the plug-ins that declare any of these keys."""
     wanted = set(names)
     return [plugin for plugin, key in PLAN_KEYS.installed() if key.name in wanted]
+
+
+def upload_tables(document: Mapping[str, object]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields each `PlanKey.upload_table` in a plan or a target, after its key's name. The document may be invalid."""
+    for name, key in declared().items():
+        entries = document.get(name)
+        if key.upload_table and isinstance(entries, list):
+            for entry in entries:
+                if isinstance(entry, dict) and isinstance(table := entry.get(key.upload_table), dict):
+                    yield name, table
 
 
 def part_type(name: str) -> type[PlanPart]:

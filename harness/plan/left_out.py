@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from onethrone.harness.plan import key_files
+from onethrone.harness.plan import keys
 from onethrone.harness.systems import notation
 from onethrone.harness.util.filesystem import files, saved_copies
 
@@ -88,13 +88,27 @@ def systems_of(plan: dict[str, Any]) -> list[Path]:
     return [Path(file) for name in names if isinstance(name, str) and (file := notation.file_in(name))]
 
 
+def paths_in(table: object) -> dict[str, str]:
+    """Returns the entries of a `PlanKey.upload_table` that are paths, and not markers. The table may be invalid."""
+    entries = table.items() if isinstance(table, dict) else ()
+    return {name: path for name, path in entries if isinstance(path, str) and not MARKER.search(path)}
+
+
+def resolve_uploads(plan: dict[str, Any], folder: Path) -> None:
+    """Resolves the paths in each `PlanKey.upload_table` against `folder`, in place. Markers stay as they are."""
+    for _, table in keys.upload_tables(plan):
+        table |= {name: os.path.normpath(folder.resolve() / path) for name, path in paths_in(table).items()}
+
+
 def owners_of_copies(plan: dict[str, Any]) -> list[Path]:
     """Returns the paths to pass to `files_of` to find a plan's saved files: its system files, and made-up paths.
 
     A plan key's copies are in a folder `NAME.files`, as if they belonged to a system file `NAME.toml`.
     """
-    folders = [folder for handler in key_files.of_keys(plan) for folder in handler.copy_folders(plan)]
-    stand_ins = [folder.with_suffix(notation.FILE) for folder in folders]
+    stand_ins = []
+    for key, table in keys.upload_tables(plan):
+        folders = [Path(path).parent for path in paths_in(table).values()]
+        stand_ins += [folder.with_suffix(notation.FILE) for folder in folders if folder.name == f"{key}.files"]
     return list(dict.fromkeys([*systems_of(plan), *stand_ins]))
 
 

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
 
 from onethrone.declarations.options import OptionGroup, PluginOption
-from onethrone.extension import ExtensionPoint, Loader
+from onethrone.declarations.planning import Planning
+from onethrone.extension import ExtensionPoint
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.plan import keys, system_inputs
 from onethrone.harness.plan.keys import HasParts
@@ -63,10 +63,6 @@ class OptionSteps:
         """Returns the plan with the hosts that only the plug-in can determine. Most options are not yet applied."""
         return plan
 
-    def with_options(self, plan: Plan, options: OptionValues) -> Plan:
-        """Returns the plan with the plug-in's options applied. The core applies those that simply set a key."""
-        return plan
-
     def completed(self, plan: Plan, options: OptionValues) -> Plan:
         """Returns the plan with the defaults that depend on its system and settings. It is validated next."""
         return plan
@@ -83,16 +79,7 @@ class OptionSteps:
         return plan, []
 
 
-# Stands for `onethrone.plugin.Planning`, which the core may not import.
-class _Declared(Protocol):
-    @property
-    def steps(self) -> Loader[OptionSteps] | None: ...
-
-    @property
-    def file(self) -> str: ...
-
-
-_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+_PLANNING: ExtensionPoint[Planning[object, OptionSteps, object, object, object]] = ExtensionPoint("planning")
 
 
 def _load(plugins: Iterable[str]) -> list[OptionSteps]:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Protocol
-
-from onethrone.extension import ExtensionPoint, Loader
+from onethrone.declarations.planning import Planning
+from onethrone.extension import ExtensionPoint
 from onethrone.harness.plan.model import Plan, named_plugins
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.formats.toml import Problem
@@ -32,12 +31,8 @@ class PlanRules:
         """Returns the description of the cluster that the system gets."""
         return ensemble
 
-    def create_system(self, plan: Plan, ensemble: Ensemble) -> System | None:
-        """Creates a system that needs more of the plan than its settings. Returns None for any other system."""
-        return None
-
     def wrap_system(self, plan: Plan, system: System, ensemble: Ensemble) -> System:
-        """Returns the system with what the plug-in adds to it, such as supporting services."""
+        """Returns the system with what the plug-in adds to it, such as supporting services or values from the plan."""
         return system
 
     def time_limit_s(self, plan: Plan, system: System) -> float | None:
@@ -45,16 +40,7 @@ class PlanRules:
         return None
 
 
-# Stands for `onethrone.plugin.Planning`, which the core may not import.
-class _Declared(Protocol):
-    @property
-    def rules(self) -> Loader[PlanRules] | None: ...
-
-    @property
-    def rank(self) -> int: ...
-
-
-_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+_PLANNING: ExtensionPoint[Planning[PlanRules, object, object, object, object]] = ExtensionPoint("planning")
 
 
 def plan_rules(plan: Plan) -> list[PlanRules]:

@@ -148,10 +148,9 @@ def settings_of(plan: Plan) -> SystemSettings:
 
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     """Creates the system under test for this cluster, by default the plan's. Raises UsageError if that fails."""
-    ensemble, all_rules = ensemble or ensemble_of(plan), plan_rules(plan)
-    system = next(filter(None, (rules.create_system(plan, ensemble) for rules in all_rules)), None)
-    system = system or mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
-    for rules in all_rules:
+    ensemble = ensemble or ensemble_of(plan)
+    system = mixed.create(plan.system, plan.hosts.systems, settings_of(plan), ensemble)
+    for rules in plan_rules(plan):
         system = rules.wrap_system(plan, system, ensemble)
     return system
 

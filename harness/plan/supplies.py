@@ -19,11 +19,12 @@ import re
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 import tomli_w
 
-from onethrone.extension import ExtensionPoint, Loader, installed
+from onethrone.declarations.planning import Planning
+from onethrone.extension import ExtensionPoint, installed
 from onethrone.harness import Option, UsageError
 from onethrone.harness.plan import left_out, option_steps
 from onethrone.harness.plan.left_out import FILE, MARKER, NUMBER, Item
@@ -79,13 +80,7 @@ class Unpacking:
         return {}, []
 
 
-# Stands for `onethrone.plugin.Planning`, which the core may not import.
-class _Declared(Protocol):
-    @property
-    def packing(self) -> Loader[Unpacking] | None: ...
-
-
-_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+_PLANNING: ExtensionPoint[Planning[object, object, object, object, Unpacking]] = ExtensionPoint("planning")
 
 
 def _unpackers(plugins: Iterable[str]) -> list[Unpacking]:

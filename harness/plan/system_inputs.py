@@ -6,9 +6,10 @@ import shutil
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
-from onethrone.extension import ExtensionPoint, Loader
+from onethrone.declarations.planning import Planning
+from onethrone.extension import ExtensionPoint
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.util.filesystem.saved_copies import copies_of, shown_text
 
@@ -36,6 +37,13 @@ class SystemInputs:
 
     `nested`, `listing` and `is_safe_to_load` get files that may be invalid or hostile, and must execute nothing.
     """
+
+    secret_variables: tuple[str, ...] = ()
+    """The environment variables that `export_secrets` sets. Whoever passes them on must not write them to a file."""
+
+    def named_files(self, path: Path, settings: SettingValues) -> list[Path]:
+        """Returns the files that another machine needs to load this one, apart from nested systems."""
+        return []
 
     def nested(self, path: Path, settings: SettingValues = None) -> list[notation.SystemSpec]:
         """Returns the other system files that this one names, with absolute paths and their own settings."""
@@ -73,13 +81,7 @@ class SystemInputs:
         return ""
 
 
-# Stands for `onethrone.plugin.Planning`, which the core may not import.
-class _Declared(Protocol):
-    @property
-    def system_inputs(self) -> Loader[SystemInputs] | None: ...
-
-
-_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+_PLANNING: ExtensionPoint[Planning[object, object, object, SystemInputs, object]] = ExtensionPoint("planning")
 
 
 def inputs_of(path: Path | str) -> SystemInputs:

@@ -18,7 +18,7 @@ import tomli_w
 from onethrone import _old_files
 from onethrone.extension import NO_PARTS, Parts, PluginError, require, unusable
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.plan import key_files
+from onethrone.harness.plan import key_files, left_out
 from onethrone.harness.plan import keys as plan_keys
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.util.formats import toml
@@ -91,8 +91,7 @@ def with_absolute_paths(document: Document, folder: Path) -> Document:
     rename_systems(document, lambda text: _absolute(text, folder))
     for table in system_tables(document):
         _make_references_absolute(table, folder)
-        for handler in key_files.of_keys(table):
-            handler.resolve_paths(table, folder)
+        left_out.resolve_uploads(table, folder)
         for owner in (table, table.get("hosts")):
             if isinstance(owner, dict) and isinstance(by_host := owner.get("systems"), dict):
                 by_host |= {host: _absolute(text, folder) for host, text in by_host.items() if isinstance(text, str)}

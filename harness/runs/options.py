@@ -124,14 +124,15 @@ def nothing_to_repeat() -> UsageError:
 
 def overridden(plan: plans.Plan, options: OptionValues) -> plans.Plan:
     """Returns the plan with the options applied to its keys, and their limits added to its own. Raises UsageError."""
-    converted = [keyword for keyword, option in plugin_options().items() if option.is_converted]
+    converters = {keyword: option.convert for keyword, option in plugin_options().items() if option.convert}
     for keyword, value in plan_overrides(options).items():
         if keyword == "plugins":  # replacing the plan's own would silently drop their guarantees
             plan = plan.replace(plugins=tuple(dict.fromkeys([*(plan.plugins or ()), *value])) or None)
-        elif keyword not in (*converted, *warning_policy.KEYWORDS):
+        elif keyword not in (*converters, *warning_policy.KEYWORDS):
             plan = plan.with_key(all_options()[keyword].flag.key, _AS_IN_PLAN.get(keyword, _as_in_plan)(value))
-    for steps in option_steps.steps_for(options):
-        plan = steps.with_options(plan, options)
+    for keyword, convert in converters.items():
+        if keyword in plan_overrides(options):
+            plan = plan.with_key(all_options()[keyword].flag.key, convert(options))
     plan = warning_policy.with_options(plan, options)
     if options.get("faults"):
         for name in plan.nemesis.faults:

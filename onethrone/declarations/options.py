@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from os import PathLike
 
@@ -20,7 +20,7 @@ class PluginOption:
         metavar: The placeholder for its value in the help.
         range: A number's lowest and highest value.
         key: The plan key that it overrides, such as "acme.size". Without one, `Planning.steps` has to read the option.
-        is_converted: True if `OptionSteps.with_options` sets the key, because the value has another form there.
+        convert: Computes the key's value from all the given options, if it has another form there. Raises UsageError.
         takes_files: True if it can be repeated, and a shell should complete file names for it, whatever its type.
         choices: Returns the values that a shell should complete.
         needs_table: The table of a plan without which it has no effect.
@@ -32,7 +32,7 @@ class PluginOption:
     metavar: str = ""
     range: tuple[float, float] | None = None
     key: str = ""
-    is_converted: bool = False
+    convert: Callable[[Mapping[str, object]], object] | None = None
     takes_files: bool = False
     choices: Loader[Iterable[str]] | None = None
     needs_table: str = ""

@@ -6,5 +6,5 @@ schedules, nemesis/, injector/            the faults that test its database clie
 checker/, report/                         its lost writes and its downtime
 campaign, campaign_counting               repeated runs
 packing, regression_test                  handing a failure over
-kubernetes, worker_inputs                 offers to the plug-ins `kubernetes` and `dask`
+kubernetes                                an offer to the plug-in `kubernetes`
 """

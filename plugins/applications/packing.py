@@ -17,7 +17,7 @@ from onethrone.harness.reproduce.pack.inputs import TEST_PREFIX, InputFile, Inpu
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.plugins.applications.plan.options import specs_of
-from onethrone.plugins.applications.plan.saved import TEST_APPLICATIONS, files_in, make_files_absolute, tables_in
+from onethrone.plugins.applications.plan.saved import TEST_APPLICATIONS
 from onethrone.plugins.applications.plan.schema import COPIES, VARIABLE, applications_of
 
 _LOGIN_HEADER = re.compile(r"[\w-]*Authorization: (?:\w+ )?(?P<secret>.+)", re.IGNORECASE)
@@ -69,7 +69,7 @@ def _mark_application_files(inputs: Inputs, plan: InputFile) -> None:
     """
     for application in _applications_in(plan):
         application.pop("original", None)  # it points at the sender's disk
-        for name, source in files_in(application).items():
+        for name, source in left_out.paths_in(application.get("files")).items():
             path = plan.path.parent / source
             if path not in inputs.names:
                 application["files"][name] = inputs.file_item(path, name).marker
@@ -92,7 +92,8 @@ def _applications_in(input_file: InputFile) -> list[dict[str, Any]]:
     """Returns the application tables in a file: a plan's `[[applications]]`, or an application file as one table."""
     if input_file.path.match(TEST_APPLICATIONS):
         return [input_file.data]
-    return tables_in(input_file.data)
+    tables = input_file.data.get("applications")
+    return [table for table in tables if isinstance(table, dict)] if isinstance(tables, list) else []
 
 
 def _saved_applications(options: OptionValues, folder: Path) -> list[dict[str, Any]]:
@@ -104,6 +105,5 @@ def _saved_applications(options: OptionValues, folder: Path) -> list[dict[str, A
     if not all(path.parent == folder and path.match(TEST_APPLICATIONS) for path in paths):
         return []
     applications = [toml.read(path, noun="application file") for path in paths]
-    for application in applications:
-        make_files_absolute(application, folder)
+    left_out.resolve_uploads({"applications": applications}, folder)
     return applications

@@ -88,10 +88,10 @@ def _services_in_pods() -> object:
     return SERVICES
 
 
-def _worker_inputs() -> object:
-    from onethrone.plugins.applications.worker_inputs import ApplicationInputs
+def _given_applications(options: Mapping[str, object]) -> object:
+    from onethrone.plugins.applications.plan.options import given_applications
 
-    return ApplicationInputs()
+    return given_applications(options)
 
 
 def _downtimes() -> DowntimeReader:
@@ -123,7 +123,7 @@ _OPTIONS = OptionGroup(
             "in a plan or a saved run.",
             metavar="URL|FILE|COMMAND",
             key="applications",
-            is_converted=True,
+            convert=_given_applications,
             takes_files=True,
         ),
     ),
@@ -196,14 +196,13 @@ PLUGIN = Plugin(
     name="applications",
     summary="Tests the user's application through the failovers of its database.",
     needs=("images", "system_files"),
-    extends=("dask", "kubernetes"),
+    extends=("kubernetes",),
     campaigns=(Campaigning(planning=_campaign_planning, tests=_regression_tests, downtimes=_downtimes),),
     offers=(
         Offer("kubernetes", "applications", _services_in_pods),
         Offer("onethrone.systems", "Application", _routed_client),
-        Offer("dask", "applications", _worker_inputs),
     ),
-    plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST),),
+    plan_keys=(PlanKey("applications", _plan_part, in_campaign="target", trust=_TRUST, upload_table="files"),),
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),

@@ -23,6 +23,15 @@ from onethrone.systems import Ensemble
 class ComposeInputs(TomlInputs):
     """The inputs of a Compose file, or of a system file that names one."""
 
+    secret_variables = (compose_file.INHERITED,)
+
+    def named_files(self, path: Path, settings: SettingValues) -> list[Path]:
+        found = super().named_files(path, settings)
+        if compose := schema.compose_file_of(path, settings):
+            # The saved copies of the mounts. `sources` lists their originals, which may have changed since.
+            found += [compose, *copies.folder_of(compose).glob(f"{copies.MOUNT_PREFIX}*")]
+        return found
+
     def effects(self, document: Document, path: Path) -> list[str]:
         compose = schema.compose_file_of(path)
         return super().effects(document, path) + (_compose_lines(compose) if compose else [])

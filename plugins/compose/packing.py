@@ -40,13 +40,10 @@ class ComposePacking(Packing):
                 if not MARKER.search(path):
                     inputs.local_paths[path] = inputs.file_item(Path(_DIALECT.unescape(path)))
 
-    def replace_paths(self, inputs: Inputs) -> None:
-        for compose in inputs.of_kind(KIND):
-            _mark_compose_paths(inputs, compose.data)
-
     def mark_secrets(self, inputs: Inputs, file: InputFile) -> Collection[str]:
         if file.kind != KIND:
             return ()
+        _mark_compose_paths(inputs, file.data)
         for table in file.data.keys() & {"services", "configs"}:
             file.data[table] = inputs.marked(table, file.data[table], _DIALECT)
         return list(file.data)

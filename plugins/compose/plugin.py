@@ -47,12 +47,6 @@ def _file_kind() -> object:
     return ComposeFileKind()
 
 
-def _worker_inputs() -> object:
-    from onethrone.plugins.compose.worker_inputs import ComposeWorkerInputs
-
-    return ComposeWorkerInputs()
-
-
 def _plan_rules() -> PlanRules:
     from onethrone.plugins.compose.plan_rules import ComposePlanRules
 
@@ -88,12 +82,11 @@ PLUGIN = Plugin(
     summary="Tests the cluster in a Compose file.",
     switched_on_by="--system with a Compose file",
     needs=("attach", "conda", "images", "system_files"),  # docker-compose comes from conda-forge
-    extends=("applications", "dask"),
+    extends=("applications",),
     campaigns=(Campaigning(planning=_campaign_planning),),
     offers=(
         Offer("onethrone system", "compose", _file_kind),
         Offer("applications", "compose", _published_ports),
-        Offer("dask", "compose", _worker_inputs),
     ),
     system_loaders=(
         SystemLoader(

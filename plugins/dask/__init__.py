@@ -8,7 +8,6 @@ finished jobs, and says whether the machine can take more.
     controller -- machines -- Dask's scheduler -- Dask's worker: relay -- runner -- a run
 
     cluster     what the core calls for --scheduler
-    inputs      how other plug-ins name the files that a worker needs
     machines    the controller's side: tracks every worker, and makes a remote job look like a local child process
     relay       the two functions that run inside a Dask worker
     runner      the process that runs the jobs

@@ -57,7 +57,7 @@ class Kit(msgspec.Struct):
     named: list[bytes]
     """The paths that a plan or a system file may name."""
     secrets: dict[str, str] = {}
-    """The environment variables that plug-ins pass on (`WorkerInputs.variables`)."""
+    """The environment variables that plug-ins pass on (`SystemInputs.secret_variables`)."""
 
 
 class Order(msgspec.Struct):

@@ -30,11 +30,11 @@ from onethrone.errors import UsageError
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Notify
 from onethrone.harness.plan.schema import Plan, host_names, system_of
+from onethrone.harness.plan.system_inputs import SettingValues, inputs_of
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.harness.util.formats import toml
-from onethrone.plugins.dask.inputs import offered_inputs
 from onethrone.plugins.dask.messages import BYTES_MAX, Files, Kit, PackedFile, unpack
 
 _FOLDER = PackedFile(stat.S_IFDIR)
@@ -57,7 +57,6 @@ def uploads_of(plan: CampaignPlan) -> set[Path]:
     servers = [system_of(run).server(host) for run in _sample_runs(plan) for host in host_names(run)]
     servers += [service for run in _sample_runs(plan) for service in system_of(run).profile().services]
     paths = [each.upload for server in servers for each in server.needed_programs if each.upload]
-    paths += [path for run in _sample_runs(plan) for inputs in offered_inputs() for path in inputs.uploads(run)]
     return set(map(_absolute, paths))
 
 
@@ -95,18 +94,23 @@ def needed_files(plan: CampaignPlan) -> dict[Path, bool]:
     return needed
 
 
-def _system_files(plan: CampaignPlan) -> Iterator[Path]:
-    """Yields the path of each system file in the plan, and of the files that it refers to."""
+def _systems(plan: CampaignPlan) -> Iterator[tuple[Path, SettingValues]]:
+    """Yields each system file in the plan with its settings, including nested ones."""
     for run in _sample_runs(plan):
         settings = msgspec.structs.asdict(run.system_settings) if run.system_settings else None
         pending = [(name, settings) for text in (run.system, *run.hosts.systems.values()) for name in _files_in(text)]
         for path, its_settings in pending:
-            yield _absolute(path)
-            for inputs in offered_inputs():
-                yield from map(_absolute, inputs.files(path, its_settings))
-                pending += inputs.systems(path, its_settings)
-            if (note := saved_copies.folder_of(path) / saved_copies.ORIGIN).is_file():
-                yield _absolute(note)
+            yield path, its_settings
+            nested = inputs_of(path).nested(path, its_settings)
+            pending += [(Path(each.name), notation.settings_table(each.settings)) for each in nested]
+
+
+def _system_files(plan: CampaignPlan) -> Iterator[Path]:
+    """Yields the path of each system file in the plan, and of the files that it refers to."""
+    for path, settings in _systems(plan):
+        yield from map(_absolute, [path, *inputs_of(path).named_files(path, settings)])
+        if (note := saved_copies.folder_of(path) / saved_copies.ORIGIN).is_file():
+            yield _absolute(note)
 
 
 def _files_in(text: str) -> list[Path]:
@@ -150,7 +154,7 @@ def kit_of(campaign: Path, plan: CampaignPlan) -> Kit:
         raise UsageError(f"--scheduler: {error.filename} cannot be sent to the workers: {error.strerror}") from None
     text = msgspec.structs.replace(plan, notify=Notify()).to_toml()  # the webhook's URL may be a secret
     named = [bytes(path) for path, is_named in needed.items() if is_named]
-    variables = [name for inputs in offered_inputs() for name in inputs.variables]
+    variables = [name for path, _ in _systems(plan) for name in inputs_of(path).secret_variables]
     secrets = {name: os.environ[name] for name in variables if os.environ.get(name)}
     return Kit(bytes(campaign.absolute()), os.getcwdb(), os.path.expanduser(b"~"), text, packed, named, secrets)
 

@@ -34,15 +34,12 @@ class KubernetesPlanRules(PlanRules):
             problems.append(Problem("nemesis", "faults", f"{DELETE_POD}: {why}"))
         return plan
 
-    def create_system(self, plan: Plan, ensemble: Ensemble) -> System | None:
-        own, table = own_settings(plan), kubernetes_of(plan)
-        if not isinstance(own, LabeledSettings):
-            return None
-        settings = CompletedSettings(own.detect_s, table.leader_label, table.leader_lease, plan.deadlines.convergence_s)
-        return registry.create(plan.system, settings, ensemble)
-
     def wrap_system(self, plan: Plan, system: System, ensemble: Ensemble) -> System:
-        table = kubernetes_of(plan)
+        own, table = own_settings(plan), kubernetes_of(plan)
+        if isinstance(own, LabeledSettings):  # this system needs more of the plan than its own settings
+            deadline_s = plan.deadlines.convergence_s
+            settings = CompletedSettings(own.detect_s, table.leader_label, table.leader_lease, deadline_s)
+            system = registry.create(plan.system, settings, ensemble)
         return InPods(system, ensemble, table.coordinator_hosts, table.coordinator_hosts) if table.enabled else system
 
     def time_limit_s(self, plan: Plan, system: System) -> float | None:

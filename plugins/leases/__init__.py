@@ -8,6 +8,6 @@
     timeline, tracker, candidate_log, report/   who worked as leader when, and how that is shown
     campaign, campaign_counting                 repeated runs
 
-The rest is for other plug-ins: `bisect_subject`, `failover_timing`, `known_bugs`, `worker_inputs` (Dask), and
+The rest is for other plug-ins: `bisect_subject`, `failover_timing`, `known_bugs`, and
 `file_kind` with `system_check` (`onethrone system`).
 """

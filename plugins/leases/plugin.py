@@ -67,12 +67,6 @@ def _file_kind() -> object:
     return LeaseFileKind()
 
 
-def _worker_inputs() -> object:
-    from onethrone.plugins.leases.worker_inputs import LockServiceInputs
-
-    return LockServiceInputs()
-
-
 def _election_counting() -> ElectionCounting:
     from onethrone.plugins.leases.campaign_counting import LeaseCounting
 
@@ -234,7 +228,7 @@ PLUGIN = Plugin(
     summary="Tests programs that compete for a lease.",
     switched_on_by="--candidate",
     needs=("conda", "images", "system_files"),
-    extends=("bisect", "dask", "failover_times", "known_bugs"),
+    extends=("bisect", "failover_times", "known_bugs"),
     campaigns=(Campaigning(planning=_campaign_planning, election=_election_counting),),
     offers=(
         Offer("onethrone.systems", "CandidateTraits", _candidate_traits),
@@ -244,7 +238,6 @@ PLUGIN = Plugin(
         Offer("onethrone.systems", "CandidateReport", _op_report),
         Offer("bisect", "lease", _bisect_subject),
         Offer("failover_times", "leases", _failover_timing),
-        Offer("dask", "leases", _worker_inputs),
     ),
     system_loaders=(
         SystemLoader(

@@ -13,5 +13,5 @@
     system_check/, explain, findings            `onethrone system check`
     catalog                                     finds the files that come with plug-ins
     inputs, packing, campaign                   the file in a run's folder, a pack and a campaign
-    attach, worker_inputs                       for the plug-ins `attach` and `dask`
+    attach                                      for the plug-in `attach`
 """

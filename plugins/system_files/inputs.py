@@ -60,8 +60,14 @@ class TomlInputs(SystemInputs):
         schema.copy(source, target, settings)
 
     def sources(self, path: Path, settings: SettingValues, variables: Mapping[str, str] | None) -> InputSources:
-        names = sources.names(schema.document_of(path), settings)
-        return InputSources([saved_copies.find(path, name) for name in names])
+        return InputSources(_source_files(path, settings))
+
+    def named_files(self, path: Path, settings: SettingValues) -> list[Path]:
+        return _source_files(path, settings)
+
+
+def _source_files(path: Path, settings: SettingValues) -> list[Path]:
+    return [saved_copies.find(path, name) for name in sources.names(schema.document_of(path), settings)]
 
 
 def _effect_of(program: Program) -> str | None:

@@ -35,12 +35,6 @@ def _log_formats() -> object:
     return TomlLogFormats()
 
 
-def _worker_inputs() -> object:
-    from onethrone.plugins.system_files.worker_inputs import SystemFileInputs
-
-    return SystemFileInputs()
-
-
 def _system_inputs() -> SystemInputs:
     from onethrone.plugins.system_files.inputs import TomlInputs
 
@@ -63,12 +57,9 @@ PLUGIN = Plugin(
     name="system_files",
     summary="Tests a system that a TOML file describes.",
     needs=("images",),
-    extends=("attach", "dask"),
+    extends=("attach",),
     campaigns=(Campaigning(planning=_campaign_planning),),
-    offers=(
-        Offer("log formats", "toml", _log_formats),
-        Offer("dask", "system_files", _worker_inputs),
-    ),
+    offers=(Offer("log formats", "toml", _log_formats),),
     system_loaders=(SystemLoader(noun="system file", load=_system_from, suffixes=(".toml",), rank=100),),
     commands=(
         Subcommand("system", "Describe your own system in a TOML file, and check it.", "Test your system", _command),

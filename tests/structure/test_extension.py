@@ -64,3 +64,11 @@ def test_a_part_cannot_take_a_key_of_its_record() -> None:
     record = msgspec.defstruct("Record", [("seed", int), ("parts", Parts)])
     with pytest.raises(PluginError, match="'seed', which is taken"):
         parts.decode({"seed": 1}, record, [msgspec.defstruct("Part", [("seed", int)])])
+
+
+def test_an_offer_of_the_wrong_type_is_an_error() -> None:
+    with installed_plugins(Plugin(name="acme", summary="", offers=(Offer("test", "acme", lambda: "text"),))):
+        load = extension.offers_to("test")["acme"]
+    assert extension.offered(load, str) == "text"
+    with pytest.raises(extension.PluginError, match="a float is needed"):
+        extension.offered(load, float)

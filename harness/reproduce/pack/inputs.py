@@ -20,13 +20,14 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import tomli_w
 
 from onethrone import _old_files
-from onethrone.extension import ExtensionPoint, Loader, PluginError, require
+from onethrone.declarations.planning import Planning
+from onethrone.extension import ExtensionPoint, PluginError, require
 from onethrone.harness import UsageError
 from onethrone.harness.plan import keys as plan_keys
 from onethrone.harness.plan import left_out, original_system, supplies
@@ -128,11 +129,11 @@ class Packing(supplies.Unpacking):
     def mark_files(self, inputs: Inputs) -> None:
         """Leaves out files with `Inputs.file_item`, and replaces their paths or adds them to `Inputs.local_paths`."""
 
-    def replace_paths(self, inputs: Inputs) -> None:
-        """Applies `Inputs.marked_path` to the plug-in's documents, now that all left-out files are known."""
-
     def mark_secrets(self, inputs: Inputs, file: InputFile) -> Collection[str]:
-        """Replaces the secrets in a document, in place. Returns the top-level keys that the core must leave alone."""
+        """Replaces the secrets in a document, in place. Returns the top-level keys that the core must leave alone.
+
+        All left-out files are known by now, so also apply `Inputs.marked_path` to a document of the plug-in's own kind.
+        """
         return ()
 
     def advice(self, run: Path) -> PackAdvice:
@@ -140,16 +141,7 @@ class Packing(supplies.Unpacking):
         return PackAdvice()
 
 
-# Stands for `onethrone.plugin.Planning`, which the core may not import.
-class _Declared(Protocol):
-    @property
-    def packing(self) -> Loader[Packing] | None: ...
-
-    @property
-    def rank(self) -> int: ...
-
-
-_PLANNING: ExtensionPoint[_Declared] = ExtensionPoint("planning")
+_PLANNING: ExtensionPoint[Planning[object, object, object, object, Packing]] = ExtensionPoint("planning")
 
 
 def packers() -> list[Packing]:
@@ -266,8 +258,6 @@ class Inputs:
             packer.mark_files(self)
         named = self._texts_that_may_be_paths()
         self.local_paths |= {path: self.file_item(Path(path)) for path in self._uploaded if path in named}
-        for packer in self._packers:
-            packer.replace_paths(self)
         for input_file in self.of_kind("plan", "system", "test"):
             _change_settings(input_file, lambda settings: left_out.map_texts(settings, self.marked_path))
             _change_references(input_file, self._marked_reference)

@@ -41,13 +41,10 @@ _URL = re.compile(r"(?:[A-Z]+ +)?(?:[A-Za-z][\w+.-]*://\S*|[\w.-]+:\d+(?:/\S*)?)
 
 
 class ApplicationSteps(OptionSteps):
-    """Applies --application, and completes the applications of a plan."""
+    """Checks --application, and completes the applications of a plan."""
 
     def takes_uploads(self, options: OptionValues) -> bool:
         return has_command(options)
-
-    def with_options(self, plan: Plan, options: OptionValues) -> Plan:
-        return plan if options.get("application") is None else plan.replace(applications=given_applications(options))
 
     def completed(self, plan: Plan, options: OptionValues) -> Plan:
         if options.get("application"):

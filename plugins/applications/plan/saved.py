@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -12,10 +10,9 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.extension import Parts
 from onethrone.harness import Message, Option, Text
 from onethrone.harness.plan.key_files import KeyFiles
-from onethrone.harness.plan.left_out import MARKER
 from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.plugins.applications.plan.files import Applications, all_loaded, changed_files, is_copy, with_copies
-from onethrone.plugins.applications.plan.schema import COPIES, ApplicationsPart
+from onethrone.plugins.applications.plan.schema import ApplicationsPart
 from onethrone.plugins.system_files.schema import refuse_application_file
 
 TEST_APPLICATIONS = "application-*.toml"
@@ -27,14 +24,6 @@ class ApplicationFiles(KeyFiles):
 
     def refuse_as_plan(self, document: Document, path: Path) -> None:
         refuse_application_file(document, path, "plan")
-
-    def resolve_paths(self, table: Document, folder: Path) -> None:
-        for application in tables_in(table):
-            make_files_absolute(application, folder)
-
-    def copy_folders(self, table: Document) -> list[Path]:
-        folders = [Path(path).parent for application in tables_in(table) for path in files_in(application).values()]
-        return [folder for folder in folders if folder.name == COPIES]
 
     def named_files(self, key: str, value: str, folder: Path) -> dict[Path, str]:
         return {folder / value: ""} if key.startswith("applications.files.") else {}
@@ -65,22 +54,3 @@ class ApplicationFiles(KeyFiles):
 
 def _applications(parts: Parts) -> Applications:
     return (parts.get(ApplicationsPart) or ApplicationsPart()).applications
-
-
-def tables_in(plan: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the `[[applications]]` tables of a plan or a campaign's target, skipping whatever is not a table."""
-    tables = plan.get("applications")
-    return [table for table in tables if isinstance(table, dict)] if isinstance(tables, list) else []
-
-
-def files_in(application: dict[str, Any]) -> dict[str, str]:
-    """Returns an application's `files` (name -> path), without the placeholders for files that a pack omitted."""
-    table = application.get("files")
-    entries = table.items() if isinstance(table, dict) else ()
-    return {name: path for name, path in entries if isinstance(path, str) and not MARKER.search(path)}
-
-
-def make_files_absolute(application: dict[str, Any], folder: Path) -> None:
-    """Resolves the paths in an application's `files` table against `folder`, in place."""
-    for name, path in files_in(application).items():
-        application["files"][name] = os.path.normpath(folder.resolve() / path)

@@ -113,3 +113,10 @@ def test_nothing_is_unpacked_outside_its_folder(tmp_path: Path, name: str) -> No
     with pytest.raises(OSError, match=r"is not a valid path|File exists"):
         unpack(files, tmp_path / "inside")
     assert not list(outside.iterdir())
+
+
+@pytest.mark.needs_plugins
+def test_a_worker_gets_the_files_of_an_application(project: Path) -> None:
+    target = 'system = "etcd"\napplications = [{ command = "cat", upload = ["a.conf"] }]'
+    (project / "campaign.toml").write_text(f'[hosts]\nensembles = ["lab:3"]\n[[targets]]\n{target}')
+    assert mirror.uploads_of(plans.load(project / "campaign.toml")) == {project / "a.conf"}
