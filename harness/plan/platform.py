@@ -36,8 +36,6 @@ class PlatformTraits:
             the values of earlier runs.
         unsupported_faults: The fault types that cannot work there, each with the reason.
         default_fault_types: The fault types to pick from if the user chooses none. None leaves that to the system.
-        supporting_fault_types: The fault types that scenarios may then also use, to set up a situation. Leave it
-            empty for servers whose owner does not expect them.
         can_test_network: Whether a failed connection between two hosts is a problem of the setup, not of the system.
         setup_advice: The start of the advice for a setup that elects no leader. A command to test the system follows.
     """
@@ -55,9 +53,14 @@ class PlatformTraits:
     is_disposable: bool = True
     unsupported_faults: Mapping[str, str] = field(default_factory=dict)
     default_fault_types: tuple[str, ...] | None = None
-    supporting_fault_types: tuple[str, ...] = SUPPORTING
     can_test_network: bool = True
     setup_advice: str = "Run `onethrone hosts check` to test the hosts, or"
+
+    @property
+    def supporting_fault_types(self) -> tuple[str, ...]:
+        """The fault types that scenarios may also use to set up a situation, if the user chooses none."""
+        # Servers that somebody else runs get only the faults that they expect, unless their platform knows better.
+        return SUPPORTING if self.manages_servers or self.default_fault_types is not None else ()
 
 
 TraitsReader: TypeAlias = Callable[[Plan], PlatformTraits | None]

@@ -20,7 +20,7 @@ from onethrone.checker.model.schema import LIMITS, RecordedReplication, RunOp
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.extension import ExtensionPoint
 from onethrone.harness import Message, Option, UsageError
-from onethrone.harness.systems.interface import Ensemble, GuaranteeSpec, Profile, System
+from onethrone.harness.systems.interface import ClientSpec, Ensemble, GuaranteeSpec, Profile, System
 
 SCHEMA = 1
 
@@ -169,11 +169,15 @@ def _those_set(**fields: object) -> dict[str, object]:
     return {key: value for key, value in fields.items() if value}
 
 
-def with_plugins(value: dict[str, Any], plugins: Iterable[str]) -> dict[str, Any]:
+def with_plugins(value: dict[str, Any], plugins: Iterable[str], clients: ClientSpec | None = None) -> dict[str, Any]:
     """Completes the value of a `run` op with those of the run's plug-ins that are needed to check and show it.
 
     Raises PluginError if one is missing.
     """
+    # A system that was written for release 0.6 has no `Profile.plugins`. The checker would add this plug-in anyway,
+    # and then enforce the guarantees whose "not enforced" marks are dropped below.
+    if clients and clients.routed:
+        plugins = [*plugins, _old_files.PLUGIN_OF_ROUTED_CLIENT]
     points = [ExtensionPoint[object](field) for field in ("history", "checks", "fault_types", "report")]
     needed = {name for name in plugins if any(point.of([name]) for point in points)}
     value = _without_unused_guarantees(value, needed)

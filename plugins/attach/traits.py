@@ -18,5 +18,4 @@ def read_traits(plan: Plan) -> PlatformTraits | None:
         why_not_configurable="[attach] cannot reconfigure running servers",
         has_service_hosts=False,
         is_disposable=False,
-        supporting_fault_types=(),  # servers that somebody else runs get only the faults that their owner expects
     )

@@ -748,7 +748,7 @@ def run_op_value(plan: Plan, system: System, ensemble: Ensemble, upgrades: Seque
         value = _with_own_deadlines(value, run_op_value(own, system_of(own, ensemble), ensemble), plan.time.speedup)
     value["lease_s"] = plan.nemesis.heal_after_s  # the name that histories have always had
     value = rules_of(system).amend_run_op(value, plan, ensemble)
-    return with_plugins(value, {*plugins_of(plan), *profile.plugins})
+    return with_plugins(value, {*plugins_of(plan), *profile.plugins}, profile.clients)
 
 
 def _add_workload(value: dict[str, Any], plan: Plan, profile: Profile) -> None:

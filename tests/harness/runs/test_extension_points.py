@@ -82,6 +82,12 @@ def test_an_unused_platform_changes_nothing() -> None:
     assert (platform_traits(PLAIN), type(platform_of(PLAIN))) == (PlatformTraits(), Platform)
 
 
+def test_servers_that_somebody_else_runs_get_no_supporting_faults_by_default() -> None:
+    assert PlatformTraits().supporting_fault_types
+    assert not PlatformTraits(manages_servers=False).supporting_fault_types
+    assert PlatformTraits(manages_servers=False, default_fault_types=("kill",)).supporting_fault_types
+
+
 def test_a_platform_is_asked_for_consent_before_it_opens_hosts() -> None:
     plan = PLAIN.replace(plugins=("cloud",))
     assert platform_traits(plan).title == "the cloud"
