@@ -61,7 +61,7 @@ class Checks:
     stops_before_faults: ClassVar[tuple[str, ...]] = ()
     """The codes of the inconclusive reasons for which a run ends before its first fault."""
     too_short_reasons: ClassVar[tuple[str, ...]] = ()
-    """The codes of the inconclusive reasons that more time would cure. A campaign excuses them in a shortened run."""
+    """The codes of the inconclusive reasons that a longer run would avoid. A campaign allows them in shortened runs."""
 
     def amend(self, guarantee: Guarantee) -> Guarantee:
         """Returns a guarantee of the core as this plug-in's runs need it, such as with a further violation type."""

@@ -44,8 +44,9 @@ class PlanKey:
         load: Imports and returns a subclass of `harness.plan.keys.PlanPart`, whose one field has this name.
         in_campaign: Where a campaign's plan has the key: in each target, once at its top, or (None) nowhere.
         trust: What is harmless under the key. Without it, an untrusted plan needs --trust to have the key at all.
-        upload_table: If the key is an array of tables, the table in each that maps names to the paths of files for the
-            hosts. The core resolves these paths, and completes a pack's copies of them in the folder `NAME.files`.
+        upload_table: For an array of tables, the key under which each entry lists its files for the hosts. With
+            "files", an entry can have `files = {"app.py" = "src/app.py"}`. The core makes these paths absolute. In a
+            pack, it expects the copies in the folder `NAME.files`, and fills in the secrets that the user supplies.
     """
 
     name: str

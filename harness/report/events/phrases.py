@@ -1,4 +1,4 @@
-"""Words requests, errors and exits, so that all sources of events describe them alike."""
+"""Describes requests, errors and exits, so that all sources of events use the same wording."""
 
 from __future__ import annotations
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from onethrone.harness import HarnessError
 from onethrone.harness.plan.schedule_rules import time_slack
 from onethrone.harness.plan.schema import time_limit_s
-from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.phases.context import RunContext
@@ -171,7 +170,7 @@ def _log_untried_faults(context: RunContext, schedule: Schedule, already_logged:
     """
     line = ""
     if not (context.plan.nemesis.schedule or context.plan.nemesis.scenarios):
-        line = rules_of(context.system).schedules(context.plan).describe_untried(schedule) or ""
+        line = context.rules.schedules(context.plan).describe_untried(schedule) or ""
     if line != already_logged:
         context.progress.log(line)
     return line
