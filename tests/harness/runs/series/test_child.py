@@ -18,6 +18,7 @@ from onethrone.harness.runs.series.runner import DEADLINES
 from tests.support.campaigns import until
 
 
+@pytest.mark.needs_plugins  # without `serve`, the child exits at once
 def test_a_child_that_hangs_is_asked_to_end_and_then_forced(tmp_path: Path) -> None:
     child = ChildProcess(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=0.3)
     os.kill(child.pid, signal.SIGSTOP)
@@ -32,6 +33,7 @@ def test_a_child_that_hangs_is_asked_to_end_and_then_forced(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.needs_plugins  # without `serve`, the child exits at once
 def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path: Path) -> None:
     folders = [tmp_path / "X", tmp_path / "X-2"]
     workers = []
