@@ -143,6 +143,7 @@ def stand_in(folder: Path) -> ChildProcess:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("jobs", "granted"), [(2, 1), (4, 2)])
+@pytest.mark.needs_plugins  # without `serve`, the child exits at once
 def test_the_first_failure_is_shrunk_at_once_and_within_the_limit_of_labs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jobs: int, granted: int
 ) -> None:

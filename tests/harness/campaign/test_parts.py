@@ -257,6 +257,7 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
 
 
 @pytest.mark.parametrize("at_once", [(signal.SIGTERM,), (signal.SIGTERM, signal.SIGHUP)], ids=["one", "two"])
+@pytest.mark.needs_plugins  # without `serve`, the child exits at once
 def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     at_once: Sequence[signal.Signals], tmp_path: Path
 ) -> None:
@@ -289,6 +290,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
 @pytest.mark.parametrize(
     ("late_s", "why", "is_killed"), [(15, "", False), (26, "interrupted", False), (36, "interrupted", True)]
 )
+@pytest.mark.needs_plugins  # without `serve`, the child exits at once
 def test_a_run_that_outlasts_the_campaign_is_stopped_and_then_killed(
     late_s: float, why: str, is_killed: bool, tmp_path: Path
 ) -> None:
