@@ -43,6 +43,14 @@ class ApplicationOutage(msgspec.Struct, frozen=True):
     """For an outage without a failover, how long faults were acting on the application's route to the leader."""
 
 
+class FailedRequests(msgspec.Struct, frozen=True):
+    """The requests that failed in one way."""
+
+    count: int = 0
+    stored: int | None = None
+    """How many of their values were listed anyway. None without a complete list."""
+
+
 class ApplicationSummary(msgspec.Struct, frozen=True):
     """What happened to one application during a run. The verdict has one for each application."""
 
@@ -54,6 +62,17 @@ class ApplicationSummary(msgspec.Struct, frozen=True):
     """The number of acknowledged writes that are missing at the end. None if they were not counted."""
     duplicated: int | None
     outages: list[ApplicationOutage]
+    timed_out: FailedRequests = FailedRequests()
+    """The requests that got no answer in time. With `refused` and `errors`, they add up to `failed`."""
+    refused: FailedRequests = FailedRequests()
+    """The requests that the application said had certainly not happened."""
+    errors: FailedRequests = FailedRequests()
+    """The other requests with an unknown outcome, such as those with a 5xx status."""
+    lost_by: dict[str, int] = {}
+    """Splits `lost` by cause: "application", "cluster" or "unknown"."""
+    never_arrived: int = 0
+    """The acknowledged writes that are missing because writes stopped arriving. `lost` does not include them."""
+    max_lost_writes: int = 0
 
 
 def summaries(table: Table) -> list[ApplicationSummary]:

@@ -9,6 +9,8 @@ import msgspec
 from onethrone.checker.model.schema import RunOp, RunPart
 from onethrone.checker.model.units import Seconds
 
+MAX_DELAY_S = 75.0
+"""The default of `max_delay_s`. BullMQ takes up to 60 s to deliver a stalled job again."""
 _OLD_RULED_OUT = {"lost-writes": "lost-write", "duplicate-writes": "duplicate-write"}
 """Values of `rules_out` in release 0.6, each with its current name."""
 
@@ -37,6 +39,10 @@ class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """The longest downtime that the user accepts for one failover."""
     rules_out: tuple[str, ...] = ()
     """The findings that fail the run instead of being warnings."""
+    max_lost_writes: int = 0
+    """How many writes the application itself may lose. With `rules_out`, all lost writes count."""
+    max_delay_s: Seconds = MAX_DELAY_S
+    """How long an acknowledged write may take to reach the list, while a working leader is within reach."""
     behind_service: bool = False
     """Whether it runs in the user's own pods, behind a Kubernetes Service. `host` then only sends the requests, and
     says nothing about which servers the application can reach."""

@@ -20,7 +20,7 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness.plan.keys import HasParts, PlanPart
-from onethrone.plugins.applications.checker.run_part import ApplicationEntry
+from onethrone.plugins.applications.checker.run_part import MAX_DELAY_S, ApplicationEntry
 from onethrone.plugins.applications.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
@@ -74,6 +74,10 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     """The longest downtime that is acceptable for one failover. A longer one fails the run."""
     rules_out: tuple[str, ...] = ()
     """What fails the run instead of being a warning: "lost-write", "duplicate-write" or both."""
+    max_lost_writes: Annotated[int, Meta(ge=0)] = 0
+    """How many acknowledged writes the application itself may lose. With `rules_out`, all lost writes count."""
+    max_delay_s: Annotated[float, Meta(ge=1, le=3600)] = MAX_DELAY_S
+    """How long an acknowledged write may take to reach the list, while a working primary is within reach."""
     file: str = ""
     """In a plan: an application file to take the other keys from."""
     folder: str = ""
@@ -126,6 +130,8 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
             timeout_s=self.timeout_s if self.kind == "http" else None,
             max_downtime_s=self.max_downtime_s,
             rules_out=self.rules_out,
+            max_lost_writes=self.max_lost_writes,
+            max_delay_s=self.max_delay_s,
             behind_service=host == CLIENT_HOST,
         )
         fields: dict[str, Any] = msgspec.to_builtins(entry)
