@@ -22,6 +22,7 @@ from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
 from onethrone.plugins.applications.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.plan.hosts import hosts_of_applications, with_variables
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, ApplicationPlan, applications_of
+from onethrone.plugins.applications.runs.preflight import Preflight
 from onethrone.plugins.applications.runs.program_client import ProgramClient
 from onethrone.plugins.applications.runs.traffic import ApplicationClient, ApplicationTraffic, first_values
 from onethrone.systems import ClientNotStarted, SocketLike, System
@@ -84,10 +85,12 @@ class ApplicationActivity(Activity):
         endpoints = context.resources.enter_context(Endpoints(context.cluster, self.system))
         operations = ClientOperations(context.recorder.append_client, FIRST_PROCESS)
         hosts = hosts_of_applications(self.plan)
+        checks: dict[str, Preflight] = {}
         for application, first in zip(self._applications, first_values(len(self._applications)), strict=True):
+            client = _client_of(context, application, hosts[application.title], endpoints)
             traffic = ApplicationTraffic(
                 application.title,
-                _client_of(context, application, hosts[application.title], endpoints),
+                client,
                 operations,
                 rate_per_s=application.rate_per_s,
                 writes=not application.read,
@@ -95,10 +98,11 @@ class ApplicationActivity(Activity):
                 first=first,
             )
             self._traffic.append(traffic)
+            checks[traffic.name] = Preflight(application, traffic, client)
 
         def verify_and_start(traffic: ApplicationTraffic) -> None:
             context.progress.log(f"checking that the application {traffic.name} works")
-            _verify(context, traffic)
+            _verify(context, traffic.name, checks[traffic.name])
             traffic.start()
 
         _for_each(self._traffic, verify_and_start)
@@ -155,16 +159,16 @@ def _for_each(applications: Iterable[ApplicationTraffic], action: Callable[[Appl
         pool.shutdown(wait=False)  # so that Ctrl-C does not wait for an application that hangs
 
 
-def _verify(context: ActivityContext, traffic: ApplicationTraffic) -> None:
+def _verify(context: ActivityContext, name: str, check: Preflight) -> None:
     """Checks that an application answers requests and lists what it wrote, before any fault is injected.
 
     Raises UsageError otherwise, which quotes the application's last output if Onethrone started the application.
     """
     order = context.deployment.order
     try:
-        traffic.verify(order.timeout.step_s)
+        check.run(order.timeout.step_s)
     except UnusableClients as error:
-        host = run_part.applications_of(context.run_op)[traffic.name].host
+        host = run_part.applications_of(context.run_op)[name].host
         if host == CLIENT_HOST or host not in context.deployment.late_services:
             raise
         remedy = _EXIT_ADVICE if order.has_exited(host) else error.texts["remedy"]

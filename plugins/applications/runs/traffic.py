@@ -1,6 +1,5 @@
 """Sends steady traffic to the user's application, and reads its values back (docs/applications.md).
 
-    verify    waits for a first success, writes a batch of values, and checks that the list has each of them once
     start     sends requests at an even rate, whether or not the earlier ones have been answered
     stop      stops sending, and waits for the requests in flight
     final     lists the values until the list stops changing
@@ -22,13 +21,12 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Protocol
 
-from onethrone.checker.text.plural import plural
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
 from onethrone.harness.workloads.operations import ClientOperations, describe_outcomes, outcome_of, ranges
-from onethrone.harness.workloads.workers import Turns, UnusableClients
+from onethrone.harness.workloads.workers import Turns
 from onethrone.plugins.applications.checker.ops import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE
 from onethrone.plugins.applications.checker.requests import NOT_SENT
-from onethrone.systems import ClientError, ClientNotStarted, OperationFailed, OutcomeUnknown
+from onethrone.systems import ClientError, OperationFailed, OutcomeUnknown
 
 LOG = logging.getLogger("onethrone.application")
 
@@ -37,8 +35,6 @@ BATCH_WRITES, BATCH_S = 120, 8.0
 """The size of the first batch of writes, which exceeds the usual page sizes, and the longest time that it may take."""
 BATCH_IN_FLIGHT = 4
 RETRY_PAUSE_S = 0.5
-REFUSED_S = 15.0
-"""Seconds after which we stop waiting for an application that is running, but refuses every request."""
 LIST_S = 30.0
 """The timeout of one attempt to list all values."""
 STABLE_S, PATIENCE_S = 2.0, 15.0
@@ -118,18 +114,14 @@ class ApplicationTraffic:
         self._stop = threading.Event()
         self._sender: threading.Thread | None = None
 
-    # ---- before the faults ----
+    # ---- before the faults (`preflight`) ----
 
-    def verify(self, timeout_s: float) -> None:
-        """Checks that the application works, before any fault is injected.
+    def send_one(self) -> ClientError | None:
+        """Sends one request, and waits for it. Returns its error, or None if it succeeded."""
+        return self._send()
 
-        Waits up to `timeout_s` for a first successful request, and then sends a batch of requests. If the application
-        can list its values, each acknowledged value must be listed exactly once.
-
-        Raises:
-            UnusableClients: The application or its description does not work.
-        """
-        self._await_first_success(timeout_s)
+    def send_batch(self) -> None:
+        """Sends up to `BATCH_WRITES` requests as fast as the application takes them, and waits for the responses."""
         # The batch also shows how often requests usually fail. With few requests, the checker tolerates many errors.
         deadline = time.monotonic() + BATCH_S
         errors_at_start = self._count_errors()
@@ -140,66 +132,20 @@ class ApplicationTraffic:
                 time.sleep(self._period_s)  # the application may have a rate limit, whose errors are not its usual ones
             self._send_in_background()
         self._await_in_flight(0, time.monotonic() + self._client.finish_s)
-        if self._lists:
-            self._verify_list()
 
     def _count_errors(self) -> int:
         """Returns how many requests have failed so far, or had an unknown outcome."""
         with self._changed:
             return self._outcomes.total() - self._outcomes["ok"]
 
-    def _await_first_success(self, timeout_s: float) -> None:
-        """Sends requests one after another until one succeeds. Raises UnusableClients if none does in time."""
-        deadline = time.monotonic() + timeout_s
-        watchdog = threading.Timer(timeout_s, self._client.abandon)  # a client program has no timeout of its own
-        watchdog.start()
-        try:
-            while error := self._send():
-                if isinstance(error, OperationFailed) and error.code:  # it answered, so it has finished starting
-                    deadline = min(deadline, time.monotonic() + REFUSED_S)
-                if isinstance(error, ClientNotStarted) or not self._may_retry(deadline - RETRY_PAUSE_S):
-                    raise UnusableClients(
-                        f"no request to the application {self.name} succeeded: {error}",
-                        remedy="No fault was injected. Check the application's description, and its log in services/.",
-                    )
-                time.sleep(RETRY_PAUSE_S)
-        finally:
-            watchdog.cancel()
+    def acknowledged(self) -> set[int]:
+        """Returns the values whose writes have succeeded so far."""
+        with self._changed:
+            return self._acknowledged.copy()
 
-    def _may_retry(self, deadline: float) -> bool:
-        """Returns False after `deadline`, or after `stop`. The process cannot exit while `verify` keeps trying."""
-        return time.monotonic() < deadline and not self._stop.is_set()
-
-    def _verify_list(self) -> None:
-        """Polls the application until it lists each acknowledged value exactly once.
-
-        Raises UnusableClients if that does not happen within `PATIENCE_S`.
-        """
-        deadline = time.monotonic() + PATIENCE_S
-        while problem := self._problem_with_list():
-            if not self._may_retry(deadline):
-                raise UnusableClients(
-                    f"the application {self.name} {problem}",
-                    remedy="No fault was injected. The list must have every value exactly once. For an HTTP service, "
-                    "raise the limit in `list` or set `next_page`, and select one field for each record with `values`.",
-                )
-            time.sleep(RETRY_PAUSE_S)
-
-    def _problem_with_list(self) -> str | None:
-        """Asks the application for its values, and returns a message if that fails or a value is missing or repeated.
-
-        Returns None if each acknowledged value is listed and no value is listed twice.
-        """
-        try:
-            listed = self._list(LIST_S)
-        except ClientError as error:
-            return f"could not list its values: {error}"
-        acknowledged = self._acknowledged.copy()
-        if missing := acknowledged - listed.keys():
-            found = len(acknowledged) - len(missing)
-            return f"listed only {found:,} of {plural(len(acknowledged), 'value')} that it had acknowledged"
-        value, count = listed.most_common(1)[0]
-        return f"listed the value {value} {count} times, although it was written once" if count > 1 else None
+    def is_stopped(self) -> bool:
+        """Returns True after `stop`."""
+        return self._stop.is_set()
 
     # ---- during the faults ----
 

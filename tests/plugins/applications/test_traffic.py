@@ -86,7 +86,7 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
-    for name in ("PATIENCE_S", "STABLE_S", "RETRY_PAUSE_S", "REFUSED_S"):
+    for name in ("PATIENCE_S", "STABLE_S", "RETRY_PAUSE_S"):
         monkeypatch.setattr(traffic, name, 0.05)
     monkeypatch.setattr(traffic, "BATCH_S", 60.0)
     with Shop() as server:
