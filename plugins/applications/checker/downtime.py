@@ -20,6 +20,7 @@ from onethrone.plugins.applications.checker import requests as applications
 from onethrone.plugins.applications.checker.cluster_share import cluster_recovered_at, failed_share, failovers
 from onethrone.plugins.applications.checker.outages import Outage, commonest_error, sent
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
+from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S
 
 
 class ApplicationOutage(msgspec.Struct, frozen=True):
@@ -40,7 +41,9 @@ class ApplicationOutage(msgspec.Struct, frozen=True):
     failed_share: float = 1.0
     """The share of its requests that failed after the cluster had recovered. It is 1 unless some succeeded."""
     blocked_ns: int = 0
-    """For an outage without a failover, how long faults were acting on the application's route to the leader."""
+    """For how long after `cluster_recovered_at` faults were acting on the application's route to the leader."""
+    counted_ns: int = 0
+    """The part that counts against `max_downtime_s`, because a working leader was within reach."""
 
 
 class FailedRequests(msgspec.Struct, frozen=True):
@@ -62,6 +65,14 @@ class ApplicationSummary(msgspec.Struct, frozen=True):
     """The number of acknowledged writes that are missing at the end. None if they were not counted."""
     duplicated: int | None
     outages: list[ApplicationOutage]
+    downtime_ns: int = 0
+    """The highest `counted_ns` of its outages."""
+    max_downtime_s: float = DEFAULT_MAX_DOWNTIME_S
+    error_rate: float = 0.0
+    """The share of requests that failed after it had recovered: while they kept failing, or else in the whole run."""
+    usual_error_rate: float = 0.0
+    """The share of requests that failed before the first fault."""
+    max_error_rate: float | None = None
     timed_out: FailedRequests = FailedRequests()
     """The requests that got no answer in time. With `refused` and `errors`, they add up to `failed`."""
     refused: FailedRequests = FailedRequests()
@@ -111,14 +122,17 @@ def _describe(table: Table, application: TestedApplication, outage: Outage) -> A
         faults=_causes(table, since, until),
         error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
         failed_share=failed_share(outage, recovered_at, until),
-        blocked_ns=0 if is_failover or recovered_at > since else _blocked_ns(table, application, since, until),
+        blocked_ns=_blocked_ns(table, application, recovered_at, until),
     )
 
 
 def _blocked_ns(table: Table, application: TestedApplication, since: int, until: int) -> int:
     """Returns for how long between two times a fault affected an application's route to the leader."""
-    leader = min(table.hosts("leads", since, until), default="")
-    return rules.route_affected(table, application, leader).recorded.within(since, until).length_ns
+    return sum(
+        rules.route_affected(table, application, state[1]).recorded.within(start, end).length_ns
+        for start, end, state in rules.writable(table).within(since, until)
+        if state
+    )
 
 
 def _causes(table: Table, since: int, until: int) -> tuple[str, ...]:

@@ -265,6 +265,16 @@ def required(table: Table, application: TestedApplication, since: int, until: in
                 yield *span, leader
 
 
+def within_reach(
+    table: Table, application: TestedApplication, accepting: Intervals, since: int, until: int
+) -> Intervals:
+    """Returns when, between two times, a working leader was certainly within the reach of an application's host.
+
+    `accepting` is `accepting_writes(table)`, or `RecoveredCluster.accepting_writes` during a run.
+    """
+    return Intervals((start, end) for start, end, _ in required(table, application, since, until)) & accepting
+
+
 def old_leaders(table: Table, since: int, until: int) -> frozenset[str]:
     """Returns the servers that led shortly before or during the period from `since` to `until`, but not at its end."""
     return frozenset(table.hosts("leads", since - ROLE_LAG_NS, until)) - leaders(table).at(until - 1)

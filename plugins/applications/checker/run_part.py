@@ -11,6 +11,7 @@ from onethrone.checker.model.units import Seconds
 
 MAX_DELAY_S = 75.0
 """The default of `max_delay_s`. BullMQ takes up to 60 s to deliver a stalled job again."""
+DEFAULT_MAX_DOWNTIME_S = 60.0
 _OLD_RULED_OUT = {"lost-writes": "lost-write", "duplicate-writes": "duplicate-write"}
 """Values of `rules_out` in release 0.6, each with its current name."""
 
@@ -35,8 +36,10 @@ class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether it can list its values, so that lost and duplicate writes are counted."""
     timeout_s: Seconds | None = None
     """How long a request may take. None if Onethrone waits as long as it takes."""
-    max_downtime_s: Seconds | None = None
-    """The longest downtime that the user accepts for one failover."""
+    max_downtime_s: Seconds = DEFAULT_MAX_DOWNTIME_S
+    """For how long one outage may go on while a working leader is within the application's reach."""
+    max_error_rate: float | None = None
+    """The share of requests that may keep failing after a recovery. None means as many as before the faults."""
     rules_out: tuple[str, ...] = ()
     """The findings that fail the run instead of being warnings."""
     max_lost_writes: int = 0

@@ -20,7 +20,7 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness.plan.keys import HasParts, PlanPart
-from onethrone.plugins.applications.checker.run_part import MAX_DELAY_S, ApplicationEntry
+from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S, MAX_DELAY_S, ApplicationEntry
 from onethrone.plugins.applications.http_client import HttpRequest
 
 DEFAULT_NAME = "app"
@@ -71,7 +71,9 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     timeout_s: Annotated[float, Meta(ge=0.1, le=120)] = 10.0
     """How long to wait for an HTTP response. A client program gets as long as it takes."""
     max_downtime_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
-    """The longest downtime that is acceptable for one failover. A longer one fails the run."""
+    """For how long one outage may go on while a working primary is within the application's reach. Default: 60."""
+    max_error_rate: Annotated[float, Meta(ge=0, lt=1)] | None = None
+    """The share of requests that may keep failing after a recovery, such as 0.01. Default: as before the faults."""
     rules_out: tuple[str, ...] = ()
     """What fails the run instead of being a warning: "lost-write", "duplicate-write" or both."""
     max_lost_writes: Annotated[int, Meta(ge=0)] = 0
@@ -128,7 +130,8 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
             host=host,
             lists=self.kind == "program" or bool(self.list),
             timeout_s=self.timeout_s if self.kind == "http" else None,
-            max_downtime_s=self.max_downtime_s,
+            max_downtime_s=self.max_downtime_s or DEFAULT_MAX_DOWNTIME_S,
+            max_error_rate=self.max_error_rate,
             rules_out=self.rules_out,
             max_lost_writes=self.max_lost_writes,
             max_delay_s=self.max_delay_s,
