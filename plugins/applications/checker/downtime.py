@@ -21,6 +21,7 @@ from onethrone.plugins.applications.checker.cluster_share import cluster_recover
 from onethrone.plugins.applications.checker.outages import Outage, commonest_error, sent
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
 from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S
+from onethrone.plugins.applications.checker.switchovers import switchovers
 
 
 class ApplicationOutage(msgspec.Struct, frozen=True):
@@ -42,8 +43,21 @@ class ApplicationOutage(msgspec.Struct, frozen=True):
     """The share of its requests that failed after the cluster had recovered. It is 1 unless some succeeded."""
     blocked_ns: int = 0
     """For how long after `cluster_recovered_at` faults were acting on the application's route to the leader."""
+    is_planned: bool = False
+    """Whether it began during a planned failover."""
     counted_ns: int = 0
     """The part that counts against `max_downtime_s`, because a working leader was within reach."""
+
+
+class PlannedFailover(msgspec.Struct, frozen=True):
+    """A failover that the cluster carried out on request, and what it cost an application."""
+
+    fault: str
+    asked_at: int
+    old: str
+    new: str
+    downtime_ns: int
+    """The total length of the outages that began during it, which may be 0."""
 
 
 class FailedRequests(msgspec.Struct, frozen=True):
@@ -84,6 +98,7 @@ class ApplicationSummary(msgspec.Struct, frozen=True):
     never_arrived: int = 0
     """The acknowledged writes that are missing because writes stopped arriving. `lost` does not include them."""
     max_lost_writes: int = 0
+    planned_failovers: list[PlannedFailover] = []
 
 
 def summaries(table: Table) -> list[ApplicationSummary]:
@@ -97,14 +112,28 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
     requests = sent(applications.requests(table, name))
     succeeded = sum(1 for request in requests if request.is_ok)
     counts, has_list = application_ledger.account(table, name).counts, applications.final_list(table, name) is not None
+    outages = [_describe(written, application, outage) for outage in rules.outages_of(written, application)]
     return ApplicationSummary(
         name,
         succeeded,
         len(requests) - succeeded,
         counts.lost if has_list and not counts.unverified else None,
         counts.duplicated if has_list else None,
-        [_describe(written, application, outage) for outage in rules.outages_of(written, application)],
+        outages,
+        planned_failovers=_planned_failovers(written, outages),
     )
+
+
+def _planned_failovers(table: Table, outages: list[ApplicationOutage]) -> list[PlannedFailover]:
+    """Returns the planned failovers that took place, except those that found the application down already."""
+    planned = []
+    for one in switchovers(table):
+        own = [outage for outage in outages if one.explains(outage.since)]
+        was_down = any(outage.since < one.fault.since < outage.until for outage in outages if outage not in own)
+        if one.new and not was_down:
+            downtime_ns = sum(outage.until - outage.since for outage in own)
+            planned.append(PlannedFailover(one.fault.name, one.fault.since, one.old, one.new, downtime_ns))
+    return planned
 
 
 def _describe(table: Table, application: TestedApplication, outage: Outage) -> ApplicationOutage:
@@ -119,6 +148,7 @@ def _describe(table: Table, application: TestedApplication, outage: Outage) -> A
         outage.is_over,
         recovered_at,
         is_failover=is_failover,
+        is_planned=any(one.explains(since) for one in switchovers(table)),
         faults=_causes(table, since, until),
         error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
         failed_share=failed_share(outage, recovered_at, until),
