@@ -59,7 +59,7 @@ def users(table: Table, host: str) -> frozenset[str]:
     Contenders that are not servers always use the voters, and members use their coordinators.
     """
     run, found = table.run, {host}
-    uses = {(op.value.host, op.value.to) for op in table.ops("connected")}
+    uses = {(op.value.host, op.value.to) for op in table.ops("connected") if op.value.to not in run.ensemble}
     uses.update((contender, voter) for contender in run.election_model.outside_contenders for voter in run.voters)
     uses.update(
         (voter, coordinator) for voter in run.voters for coordinator in run.coordinators if coordinator in run.services

@@ -902,7 +902,7 @@ class HealthOp(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ConnectedOp(msgspec.Struct):
-    """The value of `connected`: a host was first seen with a connection `to` the host of a service."""
+    """The value of `connected`: a host was first seen with a connection `to` another. One of them runs a service."""
 
     host: str
     to: str

@@ -42,8 +42,10 @@ def _health_clause(op: Op, timeline: Timeline) -> str:
 
 
 def _connected_clause(op: Op, timeline: Timeline) -> str:
-    """Describes a new connection to a service."""
+    """Describes a new connection to or from a service."""
     value = as_dict(op.value)
+    if timeline.run and value.get("to") in timeline.run.ensemble:
+        return f"{value.get('host')} connects to {value.get('to')}"
     return f"{value.get('host')} connects to the service on {value.get('to')}"
 
 

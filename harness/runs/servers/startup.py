@@ -458,9 +458,10 @@ class StartOrder:
         self._monitor.wake()
 
     def on_connection(self, host: str, to: str) -> None:
-        """Records a `connected` op the first time that `host` connects to the service on the host `to`."""
+        """Records a `connected` op the first time that `host` connects to `to`, if either runs a service."""
+        has_service = host in self._services or to in self._services
         with self._changed:
-            if to in self._services and host != to and (host, to) not in self._connections and not self._has_ended:
+            if has_service and host != to and (host, to) not in self._connections and not self._has_ended:
                 self._connections.add((host, to))
                 self._monitor.note_service("connected", host=host, to=to)
 
