@@ -8,6 +8,7 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schedule_rules import ScheduleExtension, UsualFaults
 from onethrone.harness.plan.schema import Plan, service_hosts, time_limit_s
+from onethrone.harness.systems.services import WithServices
 from onethrone.nemesis.fault_types.interface import CONVERGED
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import Context
@@ -25,6 +26,7 @@ from onethrone.plugins.applications.nemesis.client_scenarios import (
 from onethrone.plugins.applications.nemesis.targets import APPLICATION_TARGETS
 from onethrone.plugins.applications.plan.hosts import hosts_of_applications
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, applications_of
+from onethrone.plugins.applications.services import possible_clients
 from onethrone.systems import System
 
 
@@ -41,8 +43,10 @@ class ApplicationSchedules(ScheduleExtension):
         # `CLIENT_HOST` only forwards requests, so no fault may hit it.
         services = {name: host for name, host in service_hosts(plan, system).items() if name != CLIENT_HOST}
         view = replace(view, services=tuple(services.values()))
-        clients = tuple(host for host in view.services if host in hosts)
-        return replace(view, clients=clients, proxies=tuple(proxies.find(system, services, hosts)))
+        view = replace(view, proxies=tuple(proxies.find(system, services, hosts)))
+        if platform_traits(plan).provides_hosts:  # its other services are operators, and the user's pods are not hosts
+            return replace(view, clients=tuple(host for host in view.services if host in hosts))
+        return replace(view, clients=tuple(possible_clients(WithServices(system, view.services), view, hosts)))
 
     def client_hosts(self, plan: Plan) -> tuple[str, ...]:
         return tuple(hosts_of_applications(plan).values())

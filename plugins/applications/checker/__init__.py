@@ -2,7 +2,7 @@
 
 `history` and `checks` list what the core gets.
 
-    run_part, ops, requests                      applications in a history
+    run_part, ops, requests, workers             applications in a history
     application_writes, ledger                   the guarantee that no write is lost
     application_recovery, recovery_rules, gaps   the guarantee that an application recovers in time
     outages, cluster_share, causes               its outages, and who is responsible

@@ -60,6 +60,8 @@ class ApplicationsRunPart(RunPart, frozen=True):
 
     applications: dict[str, ApplicationEntry] = msgspec.field(default_factory=dict)
     proxies: list[str] = msgspec.field(default_factory=list)
+    other_clients: list[str] = msgspec.field(default_factory=list)
+    tools: list[str] = msgspec.field(default_factory=list)
 
 
 def _part(run: RunOp) -> ApplicationsRunPart:
@@ -74,6 +76,21 @@ def applications_of(run: RunOp) -> dict[str, ApplicationEntry]:
 def proxies_of(run: RunOp) -> list[str]:
     """Returns the hosts of the services between the applications and the members."""
     return _part(run).proxies
+
+
+def other_clients_of(run: RunOp) -> list[str]:
+    """Returns the hosts of the services that get no requests, but that the target `application` selects too."""
+    return _part(run).other_clients
+
+
+def tools_of(run: RunOp) -> list[str]:
+    """Returns the hosts of the one-off jobs, exporters and admin UIs."""
+    return _part(run).tools
+
+
+def possible_workers_of(run: RunOp) -> list[str]:
+    """Returns the hosts of the services that count as workers if they connect to the cluster."""
+    return [host for host in other_clients_of(run) if host not in tools_of(run)]
 
 
 def application_services(run: RunOp) -> list[str]:

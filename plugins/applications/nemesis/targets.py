@@ -11,7 +11,7 @@ APPLICATION, PROXIES = "application", "proxies"
 
 
 def application(view: ClusterView, candidates: Sequence[str], rng: random.Random) -> Choice:
-    """Your application, and the services that only it uses."""
+    """Your application, its workers, and any other service that is not part of the cluster."""
     return list(candidates), ""
 
 

@@ -9,13 +9,14 @@ from functools import partial
 from onethrone.checker.model.schema import RunOp
 from onethrone.errors import UsageError
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schema import Plan, roles_of
+from onethrone.harness.plan.schema import Plan, roles_of, service_hosts
 from onethrone.harness.runs.activity import Activity, ActivityContext, ActivityPreview
 from onethrone.harness.runs.endpoints import Endpoints
 from onethrone.harness.runs.programs import HIDDEN
+from onethrone.harness.systems.services import WithServices
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.workers import UnusableClients
-from onethrone.plugins.applications import application_on_host
+from onethrone.plugins.applications import application_on_host, services
 from onethrone.plugins.applications.checker import run_part
 from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
@@ -54,14 +55,21 @@ class ApplicationActivity(Activity):
                 )
 
     def run_fields(self) -> Mapping[str, object]:
-        """Returns the applications, and the proxies between them and the cluster."""
+        """Returns the applications, and the roles of the other services."""
         if not self._applications:
             return {}
         hosts = hosts_of_applications(self.plan)
-        return {
+        roles = roles_of(self.plan, self.system)
+        fields: dict[str, object] = {
             "applications": {one.title: one.entry(hosts[one.title]) for one in self._applications},
-            "proxies": list(roles_of(self.plan, self.system).proxies),
+            "proxies": list(roles.proxies),
         }
+        if others := [host for host in roles.clients if host not in hosts.values()]:
+            fields["other_clients"] = others
+        whole = WithServices(self.system, list(service_hosts(self.plan, self.system).values()))
+        if tools := [host for host in services.tools(whole, roles) if host not in hosts.values()]:
+            fields["tools"] = tools
+        return fields
 
     def preview(self, run: RunOp) -> ActivityPreview:
         """Describes how the run would start each application, and which requests it would send."""

@@ -11,18 +11,22 @@ from onethrone.harness.plan.option_steps import PlanRequest
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs.scheduling.run_schedule import run_op_value
 from onethrone.harness.util.terminal.progress import Progress
-from onethrone.plugins.applications.checker.run_part import application_services, proxies_of
+from onethrone.plugins.applications.checker.run_part import application_services, possible_workers_of, proxies_of
 from onethrone.plugins.applications.plan.schema import ApplicationPlan
 
 COMPOSE = """
 services:
   db1: {image: db}
   db2: {image: db}
-  db3: {image: db}
+  db3: {image: db, depends_on: [archive]}
   pool: {image: "edoburu/pgbouncer:1.23", depends_on: [db1]}
   pgbouncer-exporter: {image: exporter, depends_on: [pool]}
   orders: {image: orders, environment: {DATABASE: "pool:6432"}}
-  api: {image: api, depends_on: [orders]}
+  api: {image: api, depends_on: [orders, order-router]}
+  order-router: {image: api}
+  mailer: {image: api, deploy: {replicas: 2}, depends_on: {schema: {condition: service_completed_successfully}}}
+  schema: {image: api}
+  archive: {image: minio}
   web: {image: nginx, depends_on: [api]}
 """
 
@@ -39,4 +43,5 @@ def test_a_proxy_is_neither_a_part_of_the_application_nor_in_front_of_it(tmp_pat
         ).replace(applications=(application,))
         run = parse_run(run_op_value(plan, system_of(plan), ensemble_of(plan)))
     assert proxies_of(run) == ["pool"]
-    assert sorted(application_services(run)) == ["api", "orders"]
+    assert sorted(application_services(run)) == ["api", "order-router", "orders"]
+    assert sorted(possible_workers_of(run)) == ["mailer-1", "mailer-2", "order-router", "orders", "web"]

@@ -1,0 +1,40 @@
+"""Finds an application's *workers*: the services that connected to the cluster, but get no requests from us.
+
+A connection to a member, a proxy or a Sentinel counts. One-off jobs and monitoring tools are not workers.
+"""
+
+from __future__ import annotations
+
+from onethrone.checker.facts.fact import ON_LINKS
+from onethrone.checker.facts.table import Table, derived
+from onethrone.plugins.applications.checker.run_part import applications_of, other_clients_of, proxies_of, tools_of
+
+
+@derived
+def connected_services(table: Table) -> list[str]:
+    """Returns the hosts of the services that connected to the cluster, other than the applications and tools."""
+    run = table.run
+    if not applications_of(run):
+        return []
+    cluster = {*run.ensemble, *run.coordinators, *proxies_of(run)}
+    seen = {op.value.host for op in table.ops("connected") if op.value.to in cluster}
+    seen -= {*cluster, *tools_of(run), *(entry.host for entry in applications_of(run).values())}
+    return [host for host in run.services if host in seen]
+
+
+def workers_of(table: Table) -> list[str]:
+    """Returns the hosts of the workers. Nothing tells whose they are, so all applications of a run share them."""
+    return [host for host in connected_services(table) if host in other_clients_of(table.run)]
+
+
+def untested_services(table: Table) -> list[str]:
+    """Returns the names of the connected services whose links no fault was both aimed at and verified to affect."""
+    hit = {
+        fact.host
+        for fault in table.faults
+        for fact, extent in fault.effects.items()
+        if fact.kind in ON_LINKS
+        and fact.host in (fault.value.targets or ())
+        and extent.recorded - table.when("service-down", of=fact.host).sure
+    }
+    return [table.run.services[host].name or host for host in connected_services(table) if host not in hit]
