@@ -105,7 +105,7 @@ def usual_fault_types(
 
     Power cuts are left out if the hosts can really be powered off, because they would take minutes to boot. DNS faults
     are left out for a primary with replicas, because its coordinators also look up names and no deadline allows for
-    that.
+    that. Step-downs are left out if they lose writes by design, because that would hide what the other faults lose.
     """
     usual = DefaultUse.SERVERS | DefaultUse.SPARES if has_spares else DefaultUse.SERVERS
     if profile.features.survives_power_cut and POWER.name not in capabilities:
@@ -115,6 +115,7 @@ def usual_fault_types(
         fault_type
         for fault_type in fault_types
         if not (profile.replication and fault_type in dns_rounds.DNS_FAULT_TYPES)
+        if not (profile.features.step_down_loses_writes and fault_type == "step-down")
     ]
 
 

@@ -331,6 +331,8 @@ class Features:
             schedules include `power-cut` by default.
         automatic_handover: Whether the system moves its leader on purpose, because of priorities or balancing. Without
             this, a handover that nobody requested is the warning `unprovoked-failover`.
+        step_down_loses_writes: Whether a requested failover loses writes by design. If so, random schedules leave out
+            `step-down` by default.
         protocol: The name of the wire protocol. Systems with the same protocol, ports and settings can run in the same
             cluster. Empty if the system cannot be mixed with others.
         bugs: The names of the bugs that can be planted.
@@ -347,6 +349,7 @@ class Features:
     durable_epochs: bool = False
     survives_power_cut: bool = False
     automatic_handover: bool = False
+    step_down_loses_writes: bool = False
     protocol: str = ""
     bugs: Collection[str] = ()
     simulated: bool = False

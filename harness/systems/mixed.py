@@ -122,6 +122,7 @@ class MixedSystem:
                 observers=all(one.observers for one in features),
                 groups=all(one.groups for one in features),
                 survives_power_cut=all(one.survives_power_cut for one in features),
+                step_down_loses_writes=any(one.step_down_loses_writes for one in features),
                 automatic_handover=any(one.automatic_handover for one in features),
                 bugs=tuple(dict.fromkeys(bug for one in features for bug in one.bugs)),
             ),

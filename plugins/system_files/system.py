@@ -306,6 +306,7 @@ class TomlSystem:
                 durable_epochs=file.guarantees.get("unique-leader") == "durable",
                 survives_power_cut=file.survives_power_cut,
                 automatic_handover=file.automatic_handover,
+                step_down_loses_writes=file.step_down_loses_writes,
             ),
             assumptions=self._assumed.notes,
             binding_reports=False,
