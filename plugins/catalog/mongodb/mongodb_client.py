@@ -149,12 +149,25 @@ def initiate(timeout_s: str, *members: str) -> None:
 
 
 def step_down() -> None:
-    """Asks this server to step down and stay out of elections for 3 s, and prints its answer.
+    """Asks this server to step down and stay out of elections for 3 s, and prints the outcome (docs/system-files.md).
 
     The usual 60 s could leave a majority without an eligible candidate.
     """
-    response = local().admin.command("replSetStepDown", 3, secondaryCatchUpPeriodSecs=2, check=False)
-    print(response.get("codeName", "ok"))  # it refuses if it is not the primary, or if no secondary catches up
+    try:
+        response = local().admin.command("replSetStepDown", 3, secondaryCatchUpPeriodSecs=2, check=False)
+        if response["ok"]:
+            print("accepted: ok")
+        elif response["codeName"] == "ExceededTimeLimit" and not has_electable_secondary():
+            print("refused:", response["errmsg"])
+        else:  # a secondary that needs more than our 2 s might have caught up within the usual 10 s
+            print(f"{response['codeName']}: {response['errmsg']}")
+    except PyMongoError as error:
+        print(str(error).partition(", full error")[0])
+
+
+def has_electable_secondary() -> bool:
+    """Returns True if the replica set's configuration lets another member become the primary."""
+    return len(local().admin.command("hello")["hosts"]) > 1  # it omits arbiters, and members with priority 0
 
 
 def reconfigure(action: str, host: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import itertools
+import json
 import os
 import re
 import sys
@@ -26,6 +27,11 @@ REFUSALS = (errorcodes.READ_ONLY_SQL_TRANSACTION, errorcodes.UNDEFINED_TABLE)
 ABANDONED = """SELECT pg_cancel_backend(pid) FROM pg_stat_activity
     WHERE application_name = 'onethrone' AND wait_event = 'SyncRep' AND query_start < now() - interval '10 s'"""
 """Cancels our old commits that still wait for a standby after their client has gone. They would use up connections."""
+REST_API_S = 3.0
+"""Seconds to wait for Patroni's answer. It may itself wait 2 s for a candidate before it refuses a switchover."""
+PRECONDITION_FAILED = 412
+LAG_MAX_BYTES = 1 << 20
+"""Patroni's default for `maximum_lag_on_failover`."""
 VARIABLES = {
     "NAME": "name",
     "SUPERUSER_USERNAME": "postgresql.authentication.superuser.username",
@@ -183,28 +189,76 @@ def one_line(message: object) -> str:
     return " ".join(str(message).partition("\n")[0].split())
 
 
-def switchover() -> None:
-    """Asks this host's Patroni to hand over to a replica, and prints the response.
-
-    Patroni refuses unless this member is the primary and a replica can take over.
-    """
-    import json
+def rest_api(path: str, body: dict[str, str] | None = None) -> tuple[int, str]:
+    """Sends a GET, or a POST of `body`, to this host's Patroni. Returns the status and the text. Raises OSError."""
     import ssl
     import urllib.request
     from base64 import b64encode
 
     values, port = patroni().values, patroni().port("restapi", 8008)
     scheme = "https" if "restapi.certfile" in values else "http"
-    url = f"{scheme}://{patroni().process.address(port)}:{port}/switchover"
+    url = f"{scheme}://{patroni().process.address(port)}:{port}{path}"
     login = ":".join(str(values.get(f"restapi.authentication.{key}")) for key in ("username", "password"))
     headers = {"Authorization": f"Basic {b64encode(login.encode()).decode()}"}
-    request = urllib.request.Request(url, json.dumps({"leader": str(values["name"])}).encode(), headers)
+    request = urllib.request.Request(url, json.dumps(body).encode() if body else None, headers)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the request stays on this host
     opener = urllib.request.OpenerDirector()
     for handler in (urllib.request.HTTPHandler(), urllib.request.HTTPSHandler(context=context)):
         opener.add_handler(handler)
-    print(opener.open(request).read().decode())
+    with opener.open(request, timeout=REST_API_S) as response:
+        return response.status, response.read().decode()
+
+
+def lag_bytes(member: dict[str, Any]) -> float:
+    """Returns how far a member in the answer to `GET /cluster` is behind, or infinity if that is unknown."""
+    lag = member.get("lag")
+    return lag if isinstance(lag, int) else float("inf")
+
+
+def candidates(members: list[dict[str, Any]], leader: str) -> list[dict[str, Any]]:
+    """Returns the members that may take over from `leader`, the one with the least lag first."""
+    eligible = []
+    for member in members:
+        tags = member.get("tags", {})
+        if member["name"] != leader and not tags.get("nofailover", int(tags.get("failover_priority", 1)) <= 0):
+            eligible.append(member)
+    # In synchronous mode, Patroni rejects any other candidate.
+    synchronous = [member for member in eligible if member["role"] in ("sync_standby", "quorum_standby")]
+    return sorted(synchronous or eligible, key=lag_bytes)
+
+
+def request_switchover(leader: str, members: list[dict[str, Any]]) -> str:
+    """Names one candidate after another until Patroni accepts one, and returns the outcome (docs/system-files.md)."""
+    eligible = candidates(members, leader)
+    bodies = [{"leader": leader, "candidate": member["name"]} for member in eligible]
+    for body in bodies or [{"leader": leader}]:  # without a candidate, Patroni gives the reason in its own words
+        try:
+            status, text = rest_api("/switchover", body)
+        except TimeoutError:  # it refuses at once, but confirms only when the switchover is complete
+            return f"accepted: switching over to {body.get('candidate', 'any replica')}"
+        if status != PRECONDITION_FAILED:
+            break
+    if status == 200 or text.startswith(("Switchover failed", "Switchover status unknown")):
+        return f"accepted: {text}"
+    if status in (401, 403):
+        return f"Patroni's REST API denied access with the credentials in its configuration: {text}"
+    if eligible and lag_bytes(eligible[0]) > LAG_MAX_BYTES:
+        return f"the replicas are still catching up: {text}"
+    return f"refused: {text}" if status == PRECONDITION_FAILED else f"status {status}: {text}"
+
+
+def switchover() -> None:
+    """Asks this host's Patroni to hand over to a named replica if it is the leader, and prints the outcome."""
+    try:
+        name = str(patroni().values["name"])
+        members = json.loads(rest_api("/cluster")[1])["members"]
+        if any(member["name"] == name and member["role"] == "leader" for member in members):
+            print(request_switchover(name, members))
+        else:
+            print("this server is not the primary")
+    except (OSError, ValueError) as error:
+        print(f"cannot use Patroni's REST API: {one_line(error)}")
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
     python3 redis_client.py serve     a driver (docs/system-files.md); with ONETHRONE_VIA, the extra client
     python3 redis_client.py poll      prints the server's role for each line that it reads
+    python3 redis_client.py failover  asks a Sentinel to replace this primary
 
 All values are members of one set.  Redis overwrites its command line, and does not tell its configuration before a
 login.  So we try each password that the server's container, variables and files hold, until one may do what we need.
@@ -25,6 +26,8 @@ from onethrone import on_host
 KEY = "onethrone"
 HELLO = "__sentinel__:hello"
 """The channel on which each Sentinel announces itself to every server that it watches, every 2 s."""
+HELLO_S = 3.0
+"""Seconds in which every Sentinel announces itself."""
 ASK_S = 0.5
 """Seconds that an application gives a Sentinel to answer."""
 INFO = ("INFO", "replication")
@@ -164,6 +167,24 @@ class Sentinels:
                 others = {key: value for key, value in self._known.items() if key != identity}
                 self._known = {**others, identity: (host, port, name)}
 
+    def connect_to_any(self) -> tuple[Any, str]:
+        """Returns a connection to the first Sentinel that accepts a login, and its name for the primary.
+
+        Raises one of ERRORS.
+        """
+        problem = "no Sentinel announces itself to the primary"
+        deadline = time.monotonic() + HELLO_S
+        tried: set[tuple[str, int, str]] = set()
+        while time.monotonic() < deadline:
+            for host, port, name in set(self._known.values()) - tried:
+                tried.add((host, port, name))
+                try:
+                    return log_in(server(), host, port, ("SENTINEL", "master", name), HELLO_S), name
+                except ERRORS as error:
+                    problem = f"cannot log in to a Sentinel: {error}"
+            time.sleep(0.05)
+        raise ConnectionError(problem)
+
 
 class Driver:
     """A client that keeps its connection until that fails or leads to a replica, as an application would.
@@ -258,5 +279,21 @@ def serve() -> None:
         print(driver.answer(*line.split()), flush=True)
 
 
+def failover() -> None:
+    """Sends `SENTINEL FAILOVER` if this server is the primary, and prints the outcome (docs/system-files.md).
+
+    It is sent once, to one Sentinel. That needs no votes, so a second Sentinel could promote a second replica.
+    """
+    try:
+        sentinel, name = Sentinels().connect_to_any()
+        if info(connect(server(), INFO, HELLO_S), "replication")["role"] != "master":
+            print("this server is not the primary")
+            return
+        print("accepted:", call(sentinel, "SENTINEL", "FAILOVER", name))
+    except ERRORS as error:
+        # Other errors are about our login, or about an earlier failover that is still in progress (INPROG).
+        print(f"refused: {error}" if str(error).startswith("NOGOOD") else error)
+
+
 if __name__ == "__main__":
-    {"poll": poll, "serve": serve}[sys.argv[1]]()
+    {"poll": poll, "serve": serve, "failover": failover}[sys.argv[1]]()

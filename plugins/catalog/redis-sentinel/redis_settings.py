@@ -10,13 +10,11 @@ import time
 from collections.abc import Iterable
 from typing import Any
 
-from redis_client import ERRORS, INFO, MAY_WRITE, Sentinels, call, config_get, connect, info, log_in, processes
+from redis_client import ERRORS, HELLO_S, INFO, MAY_WRITE, Sentinels, call, config_get, connect, info, log_in, processes
 
 from onethrone import on_host
 
 TIMEOUT_S = 2.0
-HELLO_S = 3.0
-"""Seconds in which every Sentinel announces itself."""
 PROXY_TRIES = 4
 """How often a proxy's port is tried. A port that balances over all servers reaches the primary now and then."""
 _OF_SENTINEL = {
