@@ -105,6 +105,7 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
         "insufficient_testing.py": {"add-member", "remove-member", "replace-member"},  # nor these from another request
         "recovery_rules.py": {"kill"},  # no effect says whether the host of a dead server refuses connections
         "scenario_evidence.py": {"step-down"},  # it has no effect
+        "switchovers.py": {"step-down"},
     }
     by_file = {file: (strings(file) & fault_types) - allowed.get(file.name, set()) for file in files}
     assert {name: used for name, used in by_file.items() if used} == {}

@@ -28,7 +28,7 @@ def test_failed_beats_inconclusive_beats_passed(verdicts: tuple[Valid, ...]) -> 
 def test_results_json_says_valid_in_the_words_of_the_design(tmp_path: Path) -> None:
     value = json.loads(good().check(tmp_path).to_json())
     assert value["valid"] is True
-    not_applicable = {"settings", "application-writes", "application-recovery", "service-recovery"}
+    not_applicable = {"settings", "application-writes", "application-recovery", "service-recovery", "switchover"}
     assert value["results"].keys() == catalog.guarantees_of(AMONG_SERVERS).keys() - not_applicable
     assert json.loads(check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").to_json())["valid"] is False
     assert json.loads(check(HISTORIES / "inconclusive-cut-off.jsonl").to_json())["valid"] == "unknown"

@@ -6,7 +6,7 @@
     application_writes, ledger                   the guarantee that no write is lost
     application_recovery, recovery_rules, gaps   the guarantee that an application recovers in time
     outages, cluster_share, causes               its outages, and who is responsible
-    switchovers                                  planned failovers
+    switchovers, switchover_refusals             planned failovers, and the guarantee that they take place
     downtime, downtime_text, verdict_part        what the verdict says
     watch, scenario_evidence                     what a running test waits for, and which scenarios hit
 """

@@ -5,7 +5,12 @@ from __future__ import annotations
 from onethrone.checker.checks import Checks
 from onethrone.checker.facts.table import Table
 from onethrone.checker.model.schema import RunOp
-from onethrone.plugins.applications.checker import application_recovery, application_writes, downtime
+from onethrone.plugins.applications.checker import (
+    application_recovery,
+    application_writes,
+    downtime,
+    switchover_refusals,
+)
 from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.plugins.applications.checker.verdict_part import ApplicationVerdict
@@ -14,7 +19,7 @@ from onethrone.plugins.applications.checker.verdict_part import ApplicationVerdi
 class ApplicationChecks(Checks):
     """Checks that each application keeps its writes, and recovers after a failover."""
 
-    guarantees = (application_writes.GUARANTEE, application_recovery.GUARANTEE)
+    guarantees = (application_writes.GUARANTEE, application_recovery.GUARANTEE, switchover_refusals.GUARANTEE)
     part_type = ApplicationVerdict
     scenario_evidence = EVIDENCE_CHECKS
 

@@ -22,6 +22,15 @@ class Switchover(NamedTuple):
     until: int
     """When the next fault began, the failover deadline passed or the run ended, whichever came first, in ns."""
 
+    @property
+    def answer(self) -> str:
+        """What the step-down command printed, or the error with which it failed. Empty if it did not finish."""
+        if self.fault.started is None:
+            return next((op.error for op in self.fault.ops if op.error), "")
+        evidence = self.fault.started.value.evidence
+        own = evidence.get(self.old) if isinstance(evidence, dict) else None
+        return str(own.get("answer") or "") if isinstance(own, dict) else ""
+
     def explains(self, outage_since: int) -> bool:
         """Returns True if the failover took place, and an outage that began at this time belongs to it."""
         return self.new is not None and self.fault.since <= outage_since + IN_FLIGHT_NS < self.until

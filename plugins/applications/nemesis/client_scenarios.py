@@ -30,7 +30,7 @@ from onethrone.nemesis.targets import ALL_COORDINATORS, STORE
 from onethrone.plugins.applications.nemesis.targets import APPLICATION, PROXIES
 
 LOSE_REPLIES, NEW_ADDRESS = ("lose-replies",), ("new-address",)
-AGAINST_CLIENTS = LOSE_REPLIES + NEW_ADDRESS
+AGAINST_CLIENTS = LOSE_REPLIES + NEW_ADDRESS + STEP_DOWN
 """The fault types that these scenarios use in addition to the defaults."""
 LOST_REPLIES_S = 20.0
 """How long replies are lost. That is enough to hit a commit of one client that pauses 0.5 s after each error."""

@@ -66,6 +66,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
         "application-writes",
         "application-recovery",
         "service-recovery",
+        "switchover",
     }
 
 
