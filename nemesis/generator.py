@@ -109,8 +109,8 @@ class RoundRules(GeneratorRules):
 
     def pauses(self, context: Context) -> SchedulePauses:
         """Returns the lengths of a schedule's warm-up, gaps and recovery phases."""
-        detect_s = context.detect_s
-        return SchedulePauses(WARM_UP_S, GAP * detect_s, round(GAP * detect_s, 3), round(DETECTED * detect_s, 3))
+        gap_s, full_s = context.rest_s(GAP * context.detect_s), context.rest_s(DETECTED * context.detect_s)
+        return SchedulePauses(WARM_UP_S, gap_s, round(gap_s, 3), round(full_s, 3))
 
     def check(self, context: Context, duration_s: float) -> None:
         """Raises ScheduleError if the cluster has too few servers, or TooShort if `duration_s` is too short."""
@@ -268,7 +268,7 @@ def _usual_order(
     """Yields scenarios in the default order: any opening, one pass of all, then scenarios and pairs in turn."""
     opening = _named((name for each in context.environments for name in each.opening(context)), possible)
     if only_opening and not opening:
-        opening = _named((name for each in context.environments for name in each.basic + each.after_basic), possible)
+        opening = _named(_basic(context), possible)
     yield from opening
     if only_opening and opening:
         return

@@ -48,6 +48,7 @@ from msgspec.structs import replace
 
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec
 from onethrone.nemesis.schedule import Schedule, reassign_references
+from onethrone.nemesis.targets import selects_clients
 
 PHASE, WAIT, START, STOP = "phase", "wait", "start", "stop"
 
@@ -236,11 +237,11 @@ class ScheduleCursor:
         return min(whole_ms / 1000, schedule.majority_at_s)
 
     def precedes_another_wait(self) -> bool:
-        """Returns True if `next` ends a recovery phase, or if the run waits for the cluster again before any fault."""
+        """Returns True if `next` ends a recovery phase, or if the run waits again before any fault on the cluster."""
         if self._entries[self._index].fault is None:
             return True
         for entry in self._entries[self._index + 1 :]:
-            if entry.step == START:
+            if entry.step == START and not (entry.fault and selects_clients(entry.fault.targets)):
                 return False
             if entry.step == WAIT and not (entry.holds or entry.awaited_trigger):
                 return True

@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import enum
 import itertools
+import math
 import random
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -111,8 +112,8 @@ class RunEnvironment:
 
     basic: tuple[str, ...] = ()
     """Scenarios that move to the front of the first pass."""
-    after_basic: tuple[str, ...] = ()
-    """The scenarios that follow `basic` in a run that has only its opening."""
+    longest_rest_s = math.inf
+    """Limits the minimum length of the gaps between scenarios, of waits for convergence, and of the recovery phases."""
     quick_restarts_need = ""
     """If restarts are too slow to be timed, what the scenarios that time them would need."""
 
@@ -201,6 +202,10 @@ class Context(NamedTuple):
     def allows(self, fault_type: str, target: str) -> bool:
         """Returns False if an environment forbids this fault type on this target."""
         return all(environment.allows(fault_type, target) for environment in self.environments)
+
+    def rest_s(self, usual_s: float) -> float:
+        """Returns the minimum length of a pause that ends with a wait for convergence."""
+        return min([usual_s, *(environment.longest_rest_s for environment in self.environments)])
 
     @property
     def timeout_s(self) -> float:
@@ -399,7 +404,7 @@ class ScenarioScript:
 
     def converge(self) -> None:
         """Makes the next step wait until a healthy majority has a leader and accepts writes, or the deadline passes."""
-        self.sleep(GAP)
+        self.sleep(seconds=self.context.rest_s(GAP * self.context.timeout_s))
         self._condition = CONVERGED
 
     def _step(self) -> str:

@@ -317,8 +317,9 @@ def role_of(target: str) -> str:
 
 
 def selects_clients(target: str) -> bool:
-    """Returns True if the target is a word for the cluster's clients (`ClusterView.clients`)."""
-    return target in TARGETS and TARGETS[target].is_clients
+    """Returns True if the target has only words for the cluster's clients (`ClusterView.clients`)."""
+    names = [term.name for term in target_lists.parse(target)]
+    return bool(names) and all(name in TARGETS and TARGETS[name].is_clients for name in names)
 
 
 def hosts_of(target: str, view: ClusterView) -> list[str]:

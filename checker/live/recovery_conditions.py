@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from onethrone.checker.facts.intervals import Intervals
+from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history import Op
 from onethrone.checker.model.extensions import HistoryExtension, extensions_of
@@ -83,6 +83,10 @@ class RecoveryCondition:
     delays = LiveDelays()
     needs_all_events = False
     """Whether the plug-in's facts depend on old reports and faults, so that the watch may never drop them."""
+    longest_rest_ns = FOREVER
+    """Limits how long a recovered cluster must stay stable. A fault that it has yet to notice gets its usual time."""
+    needs_all_replicas = True
+    """Whether each replica must be ready for a promotion before the next fault. If not, one is enough."""
 
     @property
     def needs_past(self) -> bool:

@@ -39,6 +39,7 @@ Only full recovery waits again for a convergence that an earlier wait has shown 
 
 Plug-ins can extend a wait at both ends (`checker.live.recovery_conditions`). The times above count from when a
 supervisor has restarted the servers. Once the cluster needs no more time, the wait continues for the plug-ins' clients.
+They can also shorten the times for which the cluster must be stable.
 
 With shortened timeouts, the normal deadlines apply (`checker.conclusions.shortened_timeouts`). The cluster `is_late`
 from when a timer passes the shortened deadline until that timer stops or runs out. No fault starts or stops during that
@@ -224,7 +225,11 @@ class Watch(ABC):
     def replicas_settle_at(self) -> int:
         """Returns when the replicas that are not stuck will have had the time that this wait has to give them."""
         table = self.live.table
-        return replicas_settle_at(table, self._needs_replicas, self.stuck.of(table))
+        stuck = self.stuck.of(table)
+        all_at = replicas_settle_at(table, self._needs_replicas, stuck)
+        if all(condition.needs_all_replicas for condition in self.live.conditions):
+            return all_at
+        return min(all_at, max(replicas_settle_at(table, False, stuck), _first_successor_at(table)))
 
     def _has_waited_too_long(self, run: RunOp, since_ns: int, now_ns: int) -> bool:
         """Returns True if a wait that began at `since_ns` has exceeded its maximum length plus the DNS allowance."""
@@ -335,7 +340,10 @@ class ConvergenceWatch(Watch):
         share = DETECTED if is_unnoticed or live.phase == "everyone" else STABLE
         # A voter that joins may yet depose the leader. A replica cannot, and has a wait of its own.
         role_at = live.elected_at if live.run and live.run.replication else live.joined_at
-        return now_ns - max(live.step_at, role_at) >= share * self._detect_ns
+        rest_ns = share * self._detect_ns
+        if not is_unnoticed:
+            rest_ns = min([rest_ns, *(condition.longest_rest_ns for condition in live.conditions)])
+        return now_ns - max(live.step_at, role_at) >= rest_ns
 
     def answer(self, run: RunOp, now_ns: int) -> str:
         """Returns the outcome for the cluster once no client needs more time either, or "" to keep waiting."""
@@ -579,6 +587,16 @@ def replicas_settle_at(table: Table, must_be_eligible: bool, stuck: Hosts) -> in
     spans = (Intervals(extent.may.overlapping(LAST, FOREVER)) for extent in diverged)
     free = [times - table.when(*EFFECTS).may for times in spans]
     return max([0, *caught_up, *(times.after(table.run.convergence_ns) for times in free if LAST in times)])
+
+
+@derived
+def _first_successor_at(table: Table) -> int:
+    """Returns when the first replica is ready for a promotion, in ns, or `FOREVER` if that is not known."""
+    settings = table.run.replication
+    if settings is None or settings.synchronous:  # any of the replicas may become the synchronous standby
+        return FOREVER
+    eligible = (extent for fact, extent in table.rows("caught-up") if fact.host not in settings.ineligible)
+    return min((since for extent in eligible for since, _ in extent.may.overlapping(LAST, FOREVER)), default=FOREVER)
 
 
 @derived

@@ -50,6 +50,10 @@ class ScheduleExtension(RoleSource):
         """If the run should end after its opening scenarios, returns how many times its time limit they may take."""
         return None
 
+    def opening_s(self, plan: Plan, system: System) -> float | None:
+        """Returns how long the opening scenarios usually take, if that is not the run's time limit."""
+        return None
+
     def adapt_written(self, plan: Plan, schedule: Schedule) -> Schedule:
         """Returns the schedule to run in place of one that was read from a file."""
         return schedule
@@ -167,8 +171,18 @@ def schedule_extensions(plugins: Collection[str]) -> list[ScheduleExtension]:
 
 
 def time_slack(plan: Plan, system: System) -> int:
-    """Returns how many times longer a generated schedule's limit is than the time that the run usually takes."""
+    """Returns how many times longer a generated schedule's limit is than the plan's time limit."""
     return _opening_slack(plan, system) or 1
+
+
+def usual_length_s(plan: Plan, system: System) -> float | None:
+    """Returns the likely length of a generated schedule that should end well before its limit, or else None."""
+    if plan.nemesis.schedule or (slack := _opening_slack(plan, system)) is None:
+        return None
+    limit_s = time_limit_s(plan, system)
+    lengths_s = (extension.opening_s(plan, system) for extension in schedule_extensions(plugins_of(plan, system)))
+    usual_s = max(filter(None, lengths_s), default=limit_s)
+    return usual_s if usual_s < slack * limit_s else None
 
 
 def _opening_slack(plan: Plan, system: System) -> int | None:

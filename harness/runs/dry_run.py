@@ -20,11 +20,10 @@ from onethrone.harness.plan import generated_schedule, run_length, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.options import NemesisPlan
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schedule_rules import time_slack
+from onethrone.harness.plan.schedule_rules import usual_length_s
 from onethrone.harness.plan.schema import (
     Plan,
     events_of,
-    time_limit_s,
 )
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.activity import ActivityPreview, activities_of, rules_of
@@ -206,9 +205,9 @@ def _one_line(argv: Sequence[str]) -> str:
 
 def _estimate(plan: Plan, system: System) -> str | None:
     """Returns the likely length of a schedule that should end long before its time limit, or None for any other."""
-    if time_slack(plan, system) <= 1:
+    if (usual_s := usual_length_s(plan, system)) is None:
         return None
-    minutes, hosts = time_limit_s(plan, system) / 60, platform_traits(plan).hosts_noun
+    minutes, hosts = usual_s / 60, platform_traits(plan).hosts_noun
     return f"about {minutes:.0f} min (longer if the {hosts} are slow to start or to fail over)"
 
 

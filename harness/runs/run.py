@@ -34,7 +34,7 @@ from onethrone.harness import HarnessError, Message, Option
 from onethrone.harness.hosts.injector_archive import check_actions
 from onethrone.harness.plan import generated_schedule, run_length
 from onethrone.harness.plan.platform import platform_traits
-from onethrone.harness.plan.schedule_rules import time_slack
+from onethrone.harness.plan.schedule_rules import usual_length_s
 from onethrone.harness.plan.schema import (
     Plan,
     events_of,
@@ -103,7 +103,7 @@ def run_on_hosts(run: RunAttempt, supplied_schedule: Schedule | None) -> None:
             start_injectors(run, context),  # at the end: undo any remaining faults, and clean up the hosts
             finishing(context),  # at the end: read all values back, stop the servers, and download the logs
         ):
-            start_cluster(context, installed.releases)
+            start_cluster(context, installed.releases, faults.source)
             start_clients(context, is_live=run.live is not None)
             start_activities(context)
             schedule_data_copies(context, faults.source)
@@ -204,7 +204,7 @@ def _load_and_check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
 
 def _live_view(run: RunAttempt) -> contextlib.AbstractContextManager[object]:
     plan, folder, progress = run.plan, run.folder, run.progress
-    return screen.view(folder.history, folder.schedule, progress, time_slack(plan, system_of(plan)))
+    return screen.view(folder.history, folder.schedule, progress, usual_length_s(plan, system_of(plan)))
 
 
 def _open_log(folder: RunFolder) -> LogFile:

@@ -435,6 +435,10 @@ class Timeline:
             events += self.membership_history.decide(op.time, running)
         return events
 
+    def show_service(self, op: Op, host: str) -> None:
+        """Gives a service a lane, although nothing may ever happen to it."""
+        self._update_services(op, [host])
+
     def hold_service(self, op: Op, host: str, why: str | None) -> None:
         """Shows a service as down from `op` on, for a reason that only a tracker knows. None ends that."""
         if why is None:

@@ -57,16 +57,16 @@ Part = tuple[str, str]
 
 
 @contextmanager
-def view(history: Path, schedule: Path, progress: Progress, slack: float = 1) -> Iterator[None]:
+def view(history: Path, schedule: Path, progress: Progress, usual_s: float | None = None) -> Iterator[None]:
     """Shows the live view of a run for the duration of the `with` block, if `progress` prints to a terminal.
 
-    `slack` is the schedule's time limit divided by the time that it usually takes.
+    `usual_s` is how long the schedule usually takes, if that is less than its time limit.
     """
     file = progress.terminal
     if file is None:
         yield
         return
-    screen = Screen(history, schedule, progress, file, slack)
+    screen = Screen(history, schedule, progress, file, usual_s)
     screen.start()
     try:
         with progress.as_current():
@@ -78,9 +78,11 @@ def view(history: Path, schedule: Path, progress: Progress, slack: float = 1) ->
 class Screen:
     """Draws the live view of one run from a background thread, between `start` and `stop`."""
 
-    def __init__(self, history: Path, schedule: Path, progress: Progress, file: TextIO, slack: float = 1) -> None:
+    def __init__(
+        self, history: Path, schedule: Path, progress: Progress, file: TextIO, usual_s: float | None = None
+    ) -> None:
         self._watcher = HistoryWatcher(history)
-        self._slack = slack
+        self._usual_s = usual_s
         self._schedule = schedule
         self._progress = progress
         self._region = Region(file)
@@ -127,7 +129,7 @@ class Screen:
         status = self._watcher.status
         if status.duration_s is None and status.servers:
             try:
-                status.duration_s = load(self._schedule).expected_s / self._slack
+                status.duration_s = self._usual_s or load(self._schedule).expected_s
             except ScheduleError:
                 status.duration_s = 0.0
         return grown

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from onethrone.harness import HarnessError
-from onethrone.harness.plan.schedule_rules import time_slack
+from onethrone.harness.plan.schedule_rules import time_slack, usual_length_s
 from onethrone.harness.plan.schema import time_limit_s
 from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.runs.error_text import describe_error
@@ -181,11 +181,7 @@ def _show_time_left(context: RunContext, schedule: Schedule) -> contextlib.Abstr
     progress = context.progress
     if progress.terminal is not None:
         return contextlib.nullcontext()
-    usually_s = (
-        time_limit_s(context.plan, context.system)
-        if time_slack(context.plan, context.system) > 1
-        else schedule.expected_s
-    )
+    usually_s = usual_length_s(context.plan, context.system) or schedule.expected_s
     return progress.working("running the schedule", usually_s=usually_s)
 
 

@@ -18,6 +18,7 @@ from onethrone.harness.systems.interface import System
 from onethrone.nemesis.fault_types.backends import DATA_COPY
 from onethrone.nemesis.fault_types.data import copy_times
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import selects_clients
 
 if TYPE_CHECKING:
     from onethrone.harness.runs.scheduling.live_faults import LiveFaults
@@ -29,7 +30,7 @@ JOIN_ROUNDS = 3
 """How long to wait for followers that are not required to join, in multiples of the system's `detect_s`."""
 
 
-def start_cluster(context: RunContext, releases: Releases) -> None:
+def start_cluster(context: RunContext, releases: Releases, faults: Schedule | LiveFaults) -> None:
     """Starts the servers and any other contenders, and returns once the cluster is ready for faults.
 
     Raises:
@@ -44,7 +45,8 @@ def start_cluster(context: RunContext, releases: Releases) -> None:
         deployment.installation.stage(release)
     _start_servers(context)
     deployment.order.end_setup(context.recorder, context.run_op)
-    _wait_until_replicas_are_eligible(context)
+    if not (isinstance(faults, Schedule) and _opens_with_clients(faults)):
+        _wait_until_replicas_are_eligible(context)
     members = [host for host in context.host_names if monitor.members.is_member(host)]
     # A simulated power cut must not discard what the servers wrote during their setup.
     deployment.faults.sync_data(members, request_s)
@@ -152,6 +154,13 @@ def _run_prepare_command(context: RunContext) -> bool:
         why = f"`prepare` did not succeed within {timeout_s:g} s (exit code {error.status})"
         last_line = error.output.rpartition("\n")[2]
         raise HostError(error.host, f"{why}: {last_line}" if last_line else why) from None
+
+
+def _opens_with_clients(schedule: Schedule) -> bool:
+    """Returns True if the first faults hit only clients, and the first other fault waits for the replicas itself."""
+    faults = sorted(schedule.faults, key=lambda fault: fault.at_s)
+    on_cluster = next((fault for fault in faults if not selects_clients(fault.targets)), None)
+    return on_cluster is not None and on_cluster is not faults[0] and bool(on_cluster.after)
 
 
 def _wait_until_replicas_are_eligible(context: RunContext) -> None:
