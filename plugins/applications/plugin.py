@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from onethrone.harness.report.wording import WordingSource
     from onethrone.harness.reproduce.pack.inputs import Packing
     from onethrone.harness.reproduce.shrink_on_hosts.extension import RegressionTests
+    from onethrone.harness.results.timeline.timeline import TimelineTracker
     from onethrone.harness.runs.activity import Activity
     from onethrone.nemesis.fault_types.interface import FaultType
     from onethrone.nemesis.scenario import ScenarioSet
@@ -174,6 +175,12 @@ def _page() -> type[PageExtension]:
     return ApplicationsPage
 
 
+def _tracker() -> type[TimelineTracker]:
+    from onethrone.plugins.applications.report.worker_rows import WorkerRows
+
+    return WorkerRows
+
+
 def _events() -> EventSource:
     from onethrone.plugins.applications.report.events import SOURCE
 
@@ -206,7 +213,7 @@ PLUGIN = Plugin(
     history=(_history,),
     checks=(_checks,),
     activities=(_activity,),
-    report=(Reporting(page=_page, events=_events, wording=_wording),),
+    report=(Reporting(page=_page, tracker=_tracker, events=_events, wording=_wording),),
     options=(_OPTIONS,),
     planning=(Planning(rules=_plan_rules, steps=_option_steps, key_files=_key_files, packing=_packing, rank=90),),
     scenarios=(

@@ -21,6 +21,7 @@ from onethrone.plugins.applications.nemesis.client_scenarios import (
     CLIENT_SCENARIOS,
     ApplicationRoute,
     default_application_limit_s,
+    usual_application_s,
     with_application,
 )
 from onethrone.plugins.applications.nemesis.targets import APPLICATION_TARGETS
@@ -57,7 +58,11 @@ class ApplicationSchedules(ScheduleExtension):
         return usual
 
     def context(self, plan: Plan, system: System, run: RunOp, context: Context) -> Context:
-        return with_application(context, _application_route(run)) if run_part.applications_of(run) else context
+        if not run_part.applications_of(run):
+            return context
+        has_time = time_limit_s(plan, system) >= default_application_limit_s(system.profile().timing.detect_s)
+        is_default_run = has_time and self.opening_slack(plan, system) is not None
+        return with_application(context, _application_route(run), is_default_run=is_default_run)
 
     def opening_slack(self, plan: Plan, system: System) -> int | None:
         if platform_traits(plan).provides_hosts:  # such a platform has its own opening and time limit
@@ -65,6 +70,12 @@ class ApplicationSchedules(ScheduleExtension):
         has_spare_time = time_limit_s(plan, system) > default_application_limit_s(system.profile().timing.detect_s)
         is_customized = has_spare_time or plan.nemesis.faults or plan.nemesis.scenarios
         return 1 if applications_of(plan) and not is_customized else None
+
+    def opening_s(self, plan: Plan, system: System) -> float | None:
+        if self.opening_slack(plan, system) is None:
+            return None
+        profile = system.profile()
+        return usual_application_s(profile.timing.detect_s, profile.replication.settle_s if profile.replication else 0)
 
     def adapt_written(self, plan: Plan, schedule: Schedule) -> Schedule:
         if applications_of(plan) and schedule.majority_at_s < schedule.full_recovery_at_s < schedule.duration_s:
@@ -78,7 +89,11 @@ def _application_route(run: RunOp) -> ApplicationRoute:
     If the applications are not known to use particular proxies, all proxies are included.
     """
     own_services, replication = application_services(run), run.replication
-    named = [host for host in proxies_of(run) if set(run.services[host].used_by or ()).intersection(own_services)]
+    workers = run_part.possible_workers_of(run)
+    requested = {entry.host for entry in run_part.applications_of(run).values()}
+    named = [
+        host for host in proxies_of(run) if set(run.services[host].used_by or ()).intersection(own_services + workers)
+    ]
     # Clients ask the Sentinels for the primary, but they never talk to a DCS.
     sentinels = run.coordinators if replication and not replication.holds_lock else []
     return ApplicationRoute(
@@ -87,4 +102,5 @@ def _application_route(run: RunOp) -> ApplicationRoute:
         sentinels=tuple(host for host in sentinels if host in run.services),
         first_member=next(iter(run.voters)),
         behind_service=any(entry.behind_service for entry in run_part.applications_of(run).values()),
+        producers=tuple(host for host in own_services if host in requested) if workers else (),
     )

@@ -8,5 +8,5 @@
     outages, cluster_share, causes               its outages, and who is responsible
     switchovers, switchover_refusals             planned failovers, and the guarantee that they take place
     downtime, downtime_text, verdict_part        what the verdict says
-    watch, scenario_evidence                     what a running test waits for, and which scenarios hit
+    watch, pace, scenario_evidence               what a running test waits for, and which scenarios hit
 """

@@ -13,6 +13,7 @@ from onethrone.plugins.applications.checker.ops import (
     APPLICATION_READ,
     APPLICATION_WRITE,
 )
+from onethrone.plugins.applications.checker.pace import short_rests
 from onethrone.plugins.applications.checker.run_part import ApplicationsRunPart
 
 EXTENSIONS: tuple[HistoryExtension, ...] = (
@@ -20,6 +21,7 @@ EXTENSIONS: tuple[HistoryExtension, ...] = (
     ClientOpType(APPLICATION_WRITE, stores_value=True),
     ClientOpType(APPLICATION_READ),
     ClientOpType(APPLICATION_LIST),
+    RecoveryRule(short_rests),
     *gaps.RULES,
     RecoveryRule(watch.ApplicationsCondition),
 )

@@ -7,7 +7,13 @@ from __future__ import annotations
 
 from onethrone.checker.facts.fact import ON_LINKS
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.applications.checker.run_part import applications_of, other_clients_of, proxies_of, tools_of
+
+
+def cluster_hosts(run: RunOp) -> list[str]:
+    """Returns the hosts through which a client can use the cluster."""
+    return [*run.ensemble, *run.coordinators, *proxies_of(run)]
 
 
 @derived
@@ -16,7 +22,7 @@ def connected_services(table: Table) -> list[str]:
     run = table.run
     if not applications_of(run):
         return []
-    cluster = {*run.ensemble, *run.coordinators, *proxies_of(run)}
+    cluster = cluster_hosts(run)
     seen = {op.value.host for op in table.ops("connected") if op.value.to in cluster}
     seen -= {*cluster, *tools_of(run), *(entry.host for entry in applications_of(run).values())}
     return [host for host in run.services if host in seen]

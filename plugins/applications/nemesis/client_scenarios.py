@@ -1,7 +1,7 @@
 """The scenarios that test an application's database client (docs/applications.md).
 
 They only run with an application, and `converge` then also waits for the application. The fault phase begins with
-`CLIENT_BASIC`. A default run then ends after a few more scenarios. Its time limit is generous, so that a slow machine
+`CLIENT_BASIC`. A default run ends after these scenarios. Its time limit is generous, so that a slow machine
 does not drop the last of them.
 """
 
@@ -11,7 +11,7 @@ import math
 from functools import partial
 from typing import NamedTuple
 
-from onethrone.nemesis import scenarios
+from onethrone.nemesis.fault_types.interface import FaultTemplate
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
 from onethrone.nemesis.scenario import ScenarioSign, scenario, scenarios_in
 from onethrone.nemesis.scenarios import BRIEF, PARTITION_SETUP_S, SILENT_PARTITION, STEP_DOWN, Sign, hand_over
@@ -25,7 +25,7 @@ from onethrone.nemesis.script import (
     ScenarioScript,
     all_but,
 )
-from onethrone.nemesis.target_lists import name_of
+from onethrone.nemesis.target_lists import Term, name_of
 from onethrone.nemesis.targets import ALL_COORDINATORS, STORE
 from onethrone.plugins.applications.nemesis.targets import APPLICATION, PROXIES
 
@@ -34,6 +34,8 @@ AGAINST_CLIENTS = LOSE_REPLIES + NEW_ADDRESS + STEP_DOWN
 """The fault types that these scenarios use in addition to the defaults."""
 LOST_REPLIES_S = 20.0
 """How long replies are lost. That is enough to hit a commit of one client that pauses 0.5 s after each error."""
+WORKERS_FIRST_S = 10.0
+"""How long only the workers lose replies. An API that loses replies too may stop giving them jobs."""
 PROXY_DOWN_S = 3.0
 LONG_OUTAGE_S = 40.0
 """Longer than ten retries with the usual backoff, and than a timeout of 30 s for a connection from a pool."""
@@ -50,6 +52,7 @@ class ApplicationRoute(NamedTuple):
         sentinels: The hosts of the coordinators that clients ask for the primary, in the order of their seed lists.
         first_member: The member that comes first in a seed list.
         behind_service: Whether an application runs in the user's own pods, which no partition separates from a member.
+        producers: If the application may have workers, the hosts that get our requests.
     """
 
     has_own_host: bool = True
@@ -57,6 +60,7 @@ class ApplicationRoute(NamedTuple):
     sentinels: tuple[str, ...] = ()
     first_member: str = "n1"
     behind_service: bool = False
+    producers: tuple[str, ...] = ()
 
 
 class ClientSign(ScenarioSign):
@@ -85,6 +89,10 @@ _client_scenario = partial(
 def lost_reply(script: ScenarioScript) -> None:
     """For 20 s, some replies to the application are lost, including replies to commits. Their connections are reset."""
     _require_own_host(script)
+    if producers := _route(script).producers:
+        workers = script.start(LOSE_REPLIES, str(Term(APPLICATION, excluded=tuple(map(name_of, producers)))))
+        script.sleep(seconds=WORKERS_FIRST_S)
+        script.stop(workers)
     script.start(LOSE_REPLIES, APPLICATION)
     script.sleep(seconds=LOST_REPLIES_S)
 
@@ -229,13 +237,8 @@ Those without a failover come first. The first failover is the kill, because onl
 proves that a client never looks for another. After a silent primary, TCP may take minutes to retransmit. An old address
 never works again.
 """
-AFTER_CLIENT_BASIC = (
-    scenarios.primary_loses_coordinators,
-    scenarios.primary_loses_replicas,
-    scenarios.only_ineligible_left,
-    scenarios.uncommitted_tail,
-)
-"""The cluster's own scenarios in a default run with an application. They test its settings, and its durability."""
+FAILOVER_EXTRA_S = 13.0
+"""The usual time per failover for a restart, and for the application to show that it works before and after that."""
 APPLICATION_TIMEOUTS, APPLICATION_EXTRA_S = 20, 480
 """The default time limit with an application, in timeouts plus seconds. It leaves room for a busy machine."""
 
@@ -248,14 +251,26 @@ def default_application_limit_s(detect_s: float) -> float:
     return 60.0 * math.ceil((APPLICATION_TIMEOUTS * detect_s + APPLICATION_EXTRA_S) / 60)
 
 
+def usual_application_s(detect_s: float, settle_s: float) -> float:
+    """Returns about how long `CLIENT_BASIC` takes with a correct application, in seconds.
+
+    Besides the faults of a fixed length, it has about six failovers, after each of which the old primary rejoins.
+    """
+    return LOST_REPLIES_S + LONG_OUTAGE_S + 6 * (detect_s + settle_s + FAILOVER_EXTRA_S)
+
+
 class _WithApplication(RunEnvironment):
     basic = tuple(each.name for each in CLIENT_BASIC)
-    after_basic = tuple(each.name for each in AFTER_CLIENT_BASIC)
+    longest_rest_s = 2.0
 
-    def __init__(self, route: ApplicationRoute) -> None:
-        self.route = route
+    def __init__(self, route: ApplicationRoute, is_default_run: bool) -> None:
+        self.route, self._is_default_run = route, is_default_run
+
+    def permanent_faults(self, context: Context, chosen: list[FaultTemplate]) -> list[FaultTemplate]:
+        # They would repeat `silent_primary`. A run with less time needs them, as it may never get to that scenario.
+        return [] if self._is_default_run else chosen
 
 
-def with_application(context: Context, route: ApplicationRoute) -> Context:
+def with_application(context: Context, route: ApplicationRoute, *, is_default_run: bool = False) -> Context:
     """Returns the generator's context for a run whose application reaches the cluster by `route`."""
-    return context.within("applications", _WithApplication(route))
+    return context.within("applications", _WithApplication(route, is_default_run))

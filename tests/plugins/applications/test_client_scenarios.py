@@ -48,7 +48,7 @@ def names(schedule: Schedule) -> list[str]:
 def test_a_run_opens_with_every_possible_scenario_for_clients(context: Context, impossible: str) -> None:
     expected = [name for name in CLIENT_SCENARIOS if name != impossible]
     default, longer = default_schedule(context), generator.generate(1, context, 3600.0)
-    assert names(default)[:-1] == names(longer)[: len(expected)] == expected
+    assert names(default) == names(longer)[: len(expected)] == expected
     assert len(names(longer)) > len(names(default))
     assert parse(default.to_json()) == default
     assert SCENARIOS[impossible].why_not(context)
