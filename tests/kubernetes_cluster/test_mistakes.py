@@ -52,7 +52,7 @@ def test_data_on_an_empty_dir_fails_a_default_run(tmp_path: Path) -> None:
 @pytest.mark.parametrize("plan", ["plan.toml", "by-label.toml"])
 def test_a_default_run_reports_a_service_that_sends_writes_to_a_demoted_primary(plan: str, tmp_path: Path) -> None:
     run = run_plan(VARIANTS / "patroni-stale-service" / plan, tmp_path)
-    assert "slow-reconnect" in finding_codes(run)
+    assert not finding_codes(run).isdisjoint({"application-downtime", "application-errors"})
 
 
 def test_a_server_that_crashes_by_itself_fails_the_run_with_its_exit_code(tmp_path: Path) -> None:

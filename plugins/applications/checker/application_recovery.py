@@ -1,11 +1,10 @@
 """Guarantee `application-recovery`: an application works again soon after the cluster does.
 
 `plugins.applications.checker.outages` finds the outages of each application, and `plugins.applications.checker.gaps`
-times them. For the user's applications, each outage is at most one of the first two findings:
+times them. The user's applications can have these findings:
 
-    did-not-reconnect       a piece of the `ReconnectGap` missed the deadline, and the outage outlasted that piece
-    slow-reconnect          it missed the deadline in any other way. This is a warning
-    application-downtime    one failover cost more than `max_downtime_s`
+    application-downtime    one outage went on for more than `max_downtime_s` with a working leader within reach
+    application-errors      it kept failing some requests after it had recovered (`late_errors`)
     application-exited      it exited, and was not restarted
     application-restarted   it exited, and its restart policy restarted it. This is a warning
 
@@ -14,7 +13,7 @@ The rules:
 1.  The guarantee is enforced even if the cluster has no failover deadline.
 2.  A run that ends before an application has either recovered or failed is inconclusive. So is a run in which it
     never worked.
-3.  `max_downtime_s` does not count the time in which faults left no healthy majority, or affected the route.
+3.  Downtime stops a run early only if the application stays down after the faults are healed. Errors never do.
 4.  The automatic client fails whenever it misses its deadline. It is slow if other clients could write for a whole
     failover deadline while it could not. If none of its writes is ever acknowledged, the run is inconclusive.
 5.  The automatic client's findings are warnings if `availability` is not enforced, or if the harness only inferred that
@@ -24,9 +23,12 @@ The rules:
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
-from onethrone.checker.deadlines.comparison import GapComparison, GapPiece, compare
+import msgspec
+
+from onethrone.checker.deadlines.comparison import GapPiece, compare
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.conditions import leaders
 from onethrone.checker.facts.intervals import FOREVER
@@ -43,10 +45,10 @@ from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations.findings import Findings
 from onethrone.extension import offered, offers_to
 from onethrone.plugins.applications.checker import causes as application_causes
-from onethrone.plugins.applications.checker import cluster_share, outages
+from onethrone.plugins.applications.checker import cluster_share, late_errors, outages
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
-from onethrone.plugins.applications.checker.gaps import DowntimeGap, ProxyGap, ReconnectGap, RecoveryGap, SlowProxyGap
+from onethrone.plugins.applications.checker.gaps import ProxyGap, SlowProxyGap, downtime_gap
 from onethrone.plugins.applications.checker.outages import Outage
 from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
 from onethrone.plugins.applications.checker.run_part import applications_of
@@ -63,11 +65,11 @@ def check(table: Table) -> Result:
         requests = applications.requests(written, application.via)
         if (first_success := next((request for request in requests if request.is_ok), None)) is None:
             message = f"no request to {application.via} succeeded{_describe_error(requests, 'it got')}"
-            reasons.append(Reason("no-application-writes", message))
+            reasons.append(Reason("no-application-writes", message, (application.via,)))
             continue
         _check_exits(written, findings, application, first_success.invoke.time)
-        reasons += _check_outages(written, findings, application)
-        reasons += _check_downtime_limit(written, findings, application)
+        own = [*_check_outages(written, findings, application), *_check_errors(written, findings, application)]
+        reasons += [msgspec.structs.replace(reason, servers=(application.via,)) for reason in own]
     return findings.result(
         {"applications": len(applications_of(table.run))} if applications_of(table.run) else {}, reasons
     )
@@ -77,35 +79,69 @@ def check(table: Table) -> Result:
 
 
 def _check_outages(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
-    """Adds a finding for each outage of an application that missed its recovery deadline.
+    """Adds a finding for each outage that exceeded `max_downtime_s`.
 
-    Returns the inconclusive reasons if it is unclear whether the application recovered in time. Returns [] if it did,
-    or if it has certainly failed to reconnect or has exited permanently.
+    Returns the reasons why it is unclear whether one did, or [] if the application has certainly failed to recover.
     """
-    final_exit, reasons = rules.final_exit(table, application), []
-    observed_until = final_exit.time if final_exit else rules.observed_until(table, application)
+    name, final_exit, reasons = application.via, rules.final_exit(table, application), []
     has_failed = final_exit is not None
     for outage in rules.outages_of(table, application):
-        facts = (table, application, outage, rules.accepting_writes(table), observed_until)
-        waits = compare(table, [ReconnectGap.of(*facts)])
-        down_until = outage.until
-        if table.record.known_until is not None:  # in a run in progress, it may yet recover while a timer is running
-            down_until = min(down_until, observed_until, table.checked_until)
-        if stuck := [wait for wait in waits.missed if wait.worst_case.until < down_until]:
+        gap = downtime_gap(table, application, outage)
+        if final_exit:
+            gap = replace(gap, until=min(gap.until, final_exit.time))
+        waits = findings.add_sums(compare(table, [gap]))
+        reasons += waits.reasons("was down", name)
+        if waits.missed:
             has_failed = True
-            findings.add_sums(waits)
-            _add_missed_deadline(table, findings, DID_NOT_RECONNECT, application, outage, stuck[0])
-            continue
-        in_all = findings.add_sums(compare(table, [RecoveryGap.of(*facts)]))
-        if slow := [*waits.missed, *in_all.missed]:
-            _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, slow[0])
-        elif in_all.unclear:
-            _add_missed_deadline(table, findings, SLOW_RECONNECT, application, outage, *in_all.unclear[0])
-        unfinished = [(wait, why) for wait, why in waits.unclear if wait.until < outage.until]
-        reasons += GapComparison(unclear=unfinished).reasons("was down", application.via)
-    if not (has_failed or reasons):
-        reasons += _why_unfinished(table, application)
-    return [] if has_failed else reasons
+            # A finding stops a run in progress, which can still find other bugs if the application comes back.
+            if table.record.known_until is None or gap.is_hopeless(table):
+                _add_long_downtime(table, findings, application, outage, waits.missed[0])
+        elif waits.met and _was_cut_short(table, waits.met[0]):
+            message = (
+                f"{name} was still down after {_format(rules.HOLD_MAX_NS)}, which is the longest that a run waits, so "
+                f"its limit of {_format(gap.deadline_ns)} was not tested; lower max_downtime_s"
+            )
+            reasons.append(Reason("no-recovery", message))
+    if has_failed:
+        return []
+    if reasons or late_errors.of(table, application).lasting():  # frequent errors look like an outage that never ends
+        return reasons
+    return list(_why_unfinished(table, application))
+
+
+def _was_cut_short(table: Table, wait: GapPiece) -> bool:
+    """Returns True if an outage may only have met its limit because the run stopped waiting, and healed the fault."""
+    given_up_at = wait.counted.after(rules.HOLD_MAX_NS)
+    return any(given_up_at < time < wait.until for time in rules.steps_at(table))
+
+
+def _check_errors(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
+    """Adds a finding if an application kept failing requests after a recovery. Returns a reason if it may have."""
+    name, errors = application.via, late_errors.of(table, application)
+    if (lasting := errors.lasting()) is None:
+        if len(suspicious := errors.suspicious(is_final=True)) < late_errors.PATTERN_MIN:
+            return []
+        message = (
+            f"{name} still failed some requests when the run ended, and the run does not prove why or for how long"
+        )
+        return [Reason("unsettled-errors", message + _describe_error(suspicious, "it got"))]
+    requests, usual = lasting.requests, rules.normal_behavior(table, application).error_rate
+    span, rate = (requests[0].invoke.time, requests[-1].invoke.time), late_errors.error_rate(requests)
+    expected = f"{f'{usual:.1%}' if usual else 'none'} failed before the faults"
+    if (limit := applications_of(table.run)[name].max_error_rate) is not None:
+        expected = f"its limit is {limit:.1%}"
+    message = (
+        f"{name} kept failing {rate:.1%} of its requests for {_format(span[1] - span[0])} after it had recovered, "
+        f"and {expected}{_describe_error(requests, 'it got')}"
+    )
+    finding = _new_finding(findings, LASTING_ERRORS, message, _proof(requests), lasting.proved_at, span)
+    finding.service, finding.numbers["failed_percent"] = name, round(100 * rate, 1)
+    finding.advice = (
+        "A pooled connection or a worker probably never reconnected. Discard a connection after any error or timeout, "
+        "including a read-only error. If such errors are normal, set max_error_rate"
+    )
+    findings.append(finding, ["presence"])
+    return []
 
 
 def _why_unfinished(table: Table, application: TestedApplication) -> Iterator[Reason]:
@@ -123,16 +159,10 @@ def _why_unfinished(table: Table, application: TestedApplication) -> Iterator[Re
         yield Reason("no-recovery", message)
 
 
-def _add_missed_deadline(
-    table: Table,
-    findings: Findings,
-    kind: ViolationType,
-    application: TestedApplication,
-    outage: Outage,
-    wait: GapPiece,
-    uncertainty: Reason | None = None,
+def _add_long_downtime(
+    table: Table, findings: Findings, application: TestedApplication, outage: Outage, wait: GapPiece
 ) -> None:
-    """Adds a finding for a whole outage, in which `wait` missed its deadline. With `uncertainty`, it is unproven."""
+    """Adds a finding for a whole outage, in which `wait` exceeded `max_downtime_s`."""
     name, until = application.via, min(outage.until, rules.observed_until(table, application))
     requests = _requests_during(outage, wait)
     answered = [request for request in requests if request.answer and request.answer.time < wait.until]
@@ -153,7 +183,7 @@ def _add_missed_deadline(
         f"{symptom}, although {_describe_situation(table, outage, wait)}"
         f"{_describe_error(answered, 'it got') or '; its requests hung'}. {blame.evidence}"
     )
-    finding = _new_finding(findings, kind, message, _proof(requests), wait.overdue_at, (outage.since, until))
+    finding = _new_finding(findings, LONG_DOWNTIME, message, _proof(requests), wait.overdue_at, (outage.since, until))
     finding.service, finding.leader = name, min(leaders(table).at(wait.overdue_at), default=None)
     finding.numbers |= numbers
     finding.gap = wait.record()
@@ -169,7 +199,9 @@ def _add_missed_deadline(
         finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
     elif stale:
         finding.advice, finding.numbers["stale_label"] = stale_advice, 1
-    findings.append(finding, (), uncertainty)
+    elif outage.is_over and not any(wait.overdue_at < time < until for time in rules.steps_at(table)):
+        finding.advice = f"{name} recovered by itself. Shorten its timeouts and retry delays, or raise max_downtime_s"
+    findings.append(finding, ())
 
 
 def _marker(table: Table) -> str | None:
@@ -239,50 +271,6 @@ def _describe_last_line(op: Op) -> str:
     """Returns a clause that quotes the line that best explains the exit of a service, or "" if it printed none."""
     lines = op.value.exit.last_lines if op.value.exit else []
     return f"; it last logged {lines[0][:ERROR_CHARS]!r}" if lines else ""
-
-
-# ---- the limit on downtime -------------------------------------------------------------------------------------------
-
-
-def _check_downtime_limit(table: Table, findings: Findings, application: TestedApplication) -> list[Reason]:
-    """Adds a finding for each failover that cost more than `max_downtime_s`. Returns the uncertain ones as reasons."""
-    if (limit_s := applications_of(table.run)[application.via].max_downtime_s) is None:
-        return []
-    reasons, label = [], f"in which {application.via} was down in one failover"
-    for outage in rules.outages_of(table, application):
-        until = min(outage.until, rules.observed_until(table, application))
-        for span in cluster_share.failovers(table, outage.since, until):
-            hosts = frozenset(table.run.ensemble) - rules.old_leaders(table, *span)
-            gap = DowntimeGap(hosts, *span, round(limit_s * 1e9), application, outage, label=label)
-            waits = findings.add_sums(compare(table, [gap]))
-            for wait in waits.missed[:1]:
-                _add_long_downtime(table, findings, application, outage, wait)
-            reasons += waits.reasons("was down", application.via)
-    return reasons
-
-
-def _add_long_downtime(
-    table: Table, findings: Findings, application: TestedApplication, outage: Outage, wait: GapPiece
-) -> None:
-    """Adds a finding that an application's downtime exceeded `max_downtime_s` in the failover that `wait` covers."""
-    name, span = application.via, wait.whole.span
-    cluster_ns = cluster_share.cluster_recovered_at(table, *span) - span[0]
-    limit_s = applications_of(table.run)[name].max_downtime_s or 0
-    requests = [request for request in outage.requests if request.invoke.time < span[1]]
-    message = (
-        f"{name} was down for {_format(span[1] - span[0])} in one failover, and its limit is {format_duration(limit_s)}"
-        f"; the cluster's share was {_format(cluster_ns)}{_describe_error(requests, 'it got')}"
-    )
-    finding = _new_finding(findings, LONG_DOWNTIME, message, _proof(requests), wait.overdue_at, span)
-    finding.service, finding.gap = name, wait.record()
-    finding.numbers |= {"limit_s": limit_s, "cluster_s": seconds(cluster_ns)}
-    if outage.is_over:
-        finding.numbers["recovered_s"] = finding.numbers["duration_s"]
-    if cluster_ns >= wait.deadline_ns:
-        finding.advice = "The failover alone took longer. Shorten the cluster's timeouts, or raise max_downtime_s"
-    else:
-        finding.advice = "Shorten the application's timeouts and retry delays, and the health checks of its proxy"
-    findings.append(finding, ())
 
 
 # ---- the automatic client --------------------------------------------------------------------------------------------
@@ -417,8 +405,7 @@ def _outage_impact(of: Phrases) -> str:
     if "failed_percent" in numbers:
         symptom = f"failed {numbers['failed_percent']}% of its requests"
     length = of.duration if "recovered_s" in numbers else f"at least {of.duration}"
-    subject = f"{name} did not reconnect: it" if of.worst.code == DID_NOT_RECONNECT.code else name
-    return f"{subject} {symptom} for {length}, {although}"
+    return f"{name} {symptom} for {length}, {although}"
 
 
 def _restart_impact(of: Phrases) -> str:
@@ -429,9 +416,10 @@ def _restart_impact(of: Phrases) -> str:
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
 
+_HAS_APPLICATION = Requirement(lambda table, _: applications_of(table.run), "the run has no application")
 EXITED = ViolationType(
     code="application-exited",
-    requires=Requirement(lambda table, _: applications_of(table.run), "the run has no application"),
+    requires=_HAS_APPLICATION,
     severity="medium",
     title="the application exited and was not restarted",
     impact=lambda of: f"{of.worst.service} exited and never recovered",
@@ -448,17 +436,25 @@ DID_NOT_RECONNECT = ViolationType(
 )
 LONG_DOWNTIME = ViolationType(
     code="application-downtime",
-    requires=Requirement(
-        lambda table, _: any(entry.max_downtime_s for entry in applications_of(table.run).values()),
-        "no application sets max_downtime_s",
-    ),
+    requires=_HAS_APPLICATION,
     severity="medium",
-    title="the application was down for longer than max_downtime_s in a failover",
+    title="the application stayed down although a working primary was within reach",
+    impact=_outage_impact,
+    rank=18,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+)
+LASTING_ERRORS = ViolationType(
+    code="application-errors",
+    requires=_HAS_APPLICATION,
+    severity="medium",
+    title="the application kept failing requests after it had recovered",
     impact=lambda of: (
-        f"{of.worst.service} was down for {of.duration} in one failover, "
-        f"and its limit is {format_duration(of.worst.numbers.get('limit_s', 0))}"
+        f"{of.worst.service} kept failing {of.worst.numbers.get('failed_percent', 0):g}% of its requests "
+        "after it had recovered"
     ),
     rank=20,
+    needs_whole_run=True,
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
 )
@@ -475,7 +471,7 @@ SLOW_RECONNECT = ViolationType(
 RESTARTED = ViolationType(
     code="application-restarted",
     levels=ALWAYS_WARNING,
-    requires=Requirement(lambda table, _: applications_of(table.run), "the run has no application"),
+    requires=_HAS_APPLICATION,
     severity="medium",
     title="the application crashed and was restarted",
     impact=_restart_impact,
@@ -492,12 +488,12 @@ def _condition(finding: ViolationRecord) -> str | None:
 
 GUARANTEE = Guarantee(
     name="application-recovery",
-    statement="Your application works again within a minute of the failover deadline, once the cluster accepts writes.",
+    statement="Your application works again soon after a working primary is within its reach, and keeps working.",
     category="liveness",
     check=check,
     rank=145,
     election=AMONG_SERVERS,
-    violation_types=(DID_NOT_RECONNECT, SLOW_RECONNECT, LONG_DOWNTIME, EXITED, RESTARTED),
+    violation_types=(DID_NOT_RECONNECT, SLOW_RECONNECT, LONG_DOWNTIME, LASTING_ERRORS, EXITED, RESTARTED),
     applies_to_history=lambda table: bool(applications_of(table.run) or rules.automatic_client(table)),
     presumed=True,
     is_about_cluster=False,

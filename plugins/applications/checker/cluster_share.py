@@ -1,4 +1,4 @@
-"""Works out what the cluster did during an application's outage: when it recovered, and which failovers it had.
+"""Works out what the cluster did during an application's outage: when it recovered, and whether it failed over.
 
     cluster        ok ok  x  x  x  x  ok ok ok ok ok ok ok ok ok ok
     application    ok ok  x  x  x  x  x  x  x  x  x  x  x  x  ok ok
@@ -15,7 +15,7 @@ from typing import Final
 
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.conditions import leaders
-from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.plugins.applications.checker.outages import Outage
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, steps_at
@@ -69,28 +69,27 @@ def _cluster_outages(table: Table) -> Intervals:
 
     # An isolated primary may keep acknowledging the writes of the client on its own host.
     direct = [op for op in writes.acknowledgements(table) if op.server and not op.via]
-    served_at = sorted(op.time for op in direct if not is_deposed(op.server, op.time))
-    tried_at = [attempt.invoke.time for attempt in writes.attempts(table, max(served_at, default=0), FOREVER)]
-    gaps = pairwise([*served_at, *tried_at[-1:]])
+    served = sorted((op.time, op.server) for op in direct if not is_deposed(op.server, op.time))
+    later = writes.attempts(table, served[-1][0] if served else 0, FOREVER)
+    served += [(attempt.invoke.time, None) for attempt in later[-1:]]
     gap_ns = min(writes.GAP_NS, table.run.detection_ns)
-    return Intervals((start, end) for start, end in gaps if end - start > gap_ns)
+
+    def was_idle(server: str | None, start: int, end: int) -> bool:
+        """Our clients may all be waiting for a silent server, and ask nothing of the one that leads."""
+        tries = (one.invoke for one in writes.attempts(table, start, end - gap_ns))
+        is_asked = any(invoke.server == server and not invoke.via for invoke in tries)
+        return not is_asked and all(server in hosts for _, _, hosts in leaders(table).within(start + gap_ns, end))
+
+    gaps = ((server, start, end) for (start, server), (end, _) in pairwise(served) if end - start > gap_ns)
+    return Intervals((start, end) for server, start, end in gaps if not was_idle(server, start, end))
 
 
-def failovers(table: Table, since: int, until: int) -> list[Span]:
-    """Splits an outage into the parts that each belong to one failover. The list is empty if there was no failover.
-
-    The next part begins with the last fault that started before the next change of the leader.
-    """
+def has_failover(table: Table, since: int, until: int) -> bool:
+    """Returns True if another server became the leader during an outage."""
     # An isolated old leader may report its role for long after the failover, but it has no quorum.
     near = leaders(table).within(since - ROLE_LAG_NS, until + ROLE_LAG_NS)
     is_replaced = any(since - ROLE_LAG_NS < time < until + ROLE_LAG_NS for time in _leader_changes(table))
-    if not is_replaced and len({host for _, _, hosts in near for host in hosts}) < 2:
-        return []
-    changes_at = [time for time in _leader_changes(table) if since < time < until + ROLE_LAG_NS]
-    starts = [since]
-    for earlier, later in pairwise(changes_at):
-        starts += [fault.since for fault in table.faults if earlier < fault.since < min(later, until)][-1:]
-    return list(pairwise([*starts, until]))
+    return is_replaced or len({host for _, _, hosts in near for host in hosts}) > 1
 
 
 @derived

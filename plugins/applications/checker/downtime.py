@@ -14,13 +14,14 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker.facts.table import Table
+from onethrone.plugins.applications.checker import gaps, late_errors
 from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
-from onethrone.plugins.applications.checker.cluster_share import cluster_recovered_at, failed_share, failovers
+from onethrone.plugins.applications.checker.cluster_share import cluster_recovered_at, failed_share, has_failover
 from onethrone.plugins.applications.checker.outages import Outage, commonest_error, sent
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
-from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S
+from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S, applications_of
 from onethrone.plugins.applications.checker.switchovers import switchovers
 
 
@@ -113,6 +114,7 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
     succeeded = sum(1 for request in requests if request.is_ok)
     counts, has_list = application_ledger.account(table, name).counts, applications.final_list(table, name) is not None
     outages = [_describe(written, application, outage) for outage in rules.outages_of(written, application)]
+    entry, errors = applications_of(table.run)[name], late_errors.of(written, application)
     return ApplicationSummary(
         name,
         succeeded,
@@ -120,6 +122,11 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
         counts.lost if has_list and not counts.unverified else None,
         counts.duplicated if has_list else None,
         outages,
+        downtime_ns=max((outage.counted_ns for outage in outages), default=0),
+        max_downtime_s=entry.max_downtime_s,
+        error_rate=late_errors.error_rate((errors.lasting() or errors).requests),
+        usual_error_rate=rules.normal_behavior(written, application).error_rate,
+        max_error_rate=entry.max_error_rate,
         planned_failovers=_planned_failovers(written, outages),
     )
 
@@ -141,7 +148,7 @@ def _describe(table: Table, application: TestedApplication, outage: Outage) -> A
     since, until = outage.since, outage.until if outage.is_over else rules.observed_until(table, application)
     recovered_at = cluster_recovered_at(table, since, until)
     later = [request for request in outage.requests if request.invoke.time >= recovered_at]
-    is_failover = bool(failovers(table, since, until))
+    is_failover = has_failover(table, since, until)
     return ApplicationOutage(
         since,
         until,
@@ -153,6 +160,7 @@ def _describe(table: Table, application: TestedApplication, outage: Outage) -> A
         error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
         failed_share=failed_share(outage, recovered_at, until),
         blocked_ns=_blocked_ns(table, application, recovered_at, until),
+        counted_ns=gaps.downtime_gap(table, application, outage).downtime(table).length_ns,
     )
 
 

@@ -2,17 +2,16 @@
 
     cluster       ok ok  x  x  x  ok ok ok ok ok ok ok ok ok ok ok ok ok
     application   ok ok  x  x  x  x  x  x  x  x  x  x  x  x  x  x  x  ok
-    deadline             |<- failover deadline ->|<----- 60 s ----->|
+    downtime                      |<-------- max_downtime_s -------->|
 
-One outage is compared twice. A `RecoveryGap` adds up all the time in which the application was required to work
-(`plugins.applications.checker.recovery_rules`). A `ReconnectGap` has more rules, and counts only uninterrupted time
-that nothing can explain.
+An outage of one of the user's applications is a `DowntimeGap`. It counts while a working leader is within reach
+(`plugins.applications.checker.recovery_rules`), whatever has become of the old leader.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from itertools import zip_longest
+from itertools import pairwise, zip_longest
 from typing import Final, Self
 
 from onethrone.checker.deadlines.common import RequestGap
@@ -21,43 +20,45 @@ from onethrone.checker.deadlines.unclear_times import unconfirmed
 from onethrone.checker.facts import cpu, writes
 from onethrone.checker.facts.conditions import (
     NOBODY,
-    certain_majority,
-    expected_majority,
     leaders,
 )
-from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS, View
-from onethrone.checker.facts.faults import RecordedFault
-from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, union
+from onethrone.checker.facts.fact import EFFECTS, ON_HOSTS
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span
 from onethrone.checker.facts.table import Table
 from onethrone.checker.model.results import Reason
-from onethrone.plugins.applications.checker.outages import Outage
+from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS, Outage
 from onethrone.plugins.applications.checker.recovery_rules import (
-    REFUSING_FAULTS,
-    ROLE_LAG_NS,
-    TCP_BACKOFF_MAX_NS,
     TestedApplication,
+    accepting_writes,
     checked_until,
     deadline_ns,
     observed_until,
     proxies,
     required,
     route,
-    route_affected,
     silent_faults,
+    within_reach,
 )
 
 REQUEST_GAP_MAX_NS: Final = 3_000_000_000
 """The longest time between two requests of steady traffic. At the lowest rate, they are 2 s apart."""
+TCP_BACKOFF_MAX_NS: Final = 120_000_000_000
+"""The longest time between two retransmissions on Linux (TCP_RTO_MAX)."""
+SAMPLE: Final = 20
+"""How many consecutive requests show whether most of them succeed."""
+RETURN_NS, RETURN_AFTER_SILENCE_NS = 15_000_000_000, 45_000_000_000
+"""How long an application that has failed gets to come back once the faults are healed. After a minute of silence, TCP
+next retransmits at about 105 s."""
+NO_REQUESTS: Final = Reason("few-tries", "Onethrone sent it no requests for part of that time")
 INTERRUPTED: Final = Reason("uncertain", "faults came too often to give the application enough uninterrupted time")
 PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited or been hit by a fault")
 
 
 @dataclass(frozen=True)
-class RecoveryGap(RequestGap):
+class OutageGap(Gap):
     """An outage of an application. `accepting` has the times at which the cluster accepted writes."""
 
-    title = "`slow-reconnect` and `did-not-reconnect`"
-    idle_reason = Reason("few-tries", "the application did not keep trying")
+    title = "`application-downtime` and `did-not-reconnect`"
     application: TestedApplication
     outage: Outage = field(compare=False)
     accepting: Intervals
@@ -73,15 +74,15 @@ class RecoveryGap(RequestGap):
         return cls(NOBODY, *span, deadline_ns(table.run, application), application, outage, accepting, label=label)
 
     def part(self, table: Table, since: int, until: int) -> Self:
-        """Returns a part of this gap, whose hosts are the route and the leaders at that time."""
-        # The uncertainties about the application's own host come from its exits, which explain nothing.
-        hosts = route(table, self.application) - {self.application.host}
+        """Returns a part of this gap, whose hosts are the leaders at that time, and the automatic client's route."""
+        # The user's route is part of what is tested, so a fault on it explains nothing once it is over.
+        hosts = route(table, self.application) if self.application.is_automatic else NOBODY
         leading = {leader for _, _, leader in required(table, self.application, since, until)}
         return replace(self, hosts=hosts | leading, since=since, until=until)
 
     def peers(self, table: Table) -> frozenset[str]:
         """Returns the application's host, its route and the leaders."""
-        return self.hosts | {self.application.host}
+        return self.hosts | route(table, self.application)
 
     def shortage(self, table: Table) -> cpu.Shortage:
         """Returns what a lack of CPU time may have cost the application and the hosts that it needs."""
@@ -91,26 +92,39 @@ class RecoveryGap(RequestGap):
         hosts = proxies(table, self.application) | {self.application.host}
         return replace(cpu.shortage(table, hosts, *self.span), stalls=NEVER)
 
-    def idle(self, table: Table) -> Intervals:
-        """Returns the pauses of more than a third of the deadline. A program that hangs on a request is trying."""
-        requests = self.outage.requests
-        tries = Intervals((request.invoke.time, request.invoke.time + 1) for request in requests)
-        if self.application.is_program:
-            tries |= Intervals((invoke.time, answer.time if answer else FOREVER) for invoke, answer in requests)
-        pauses = tries.gaps(self.outage.since, self.until)
-        return Intervals((since, until) for since, until in pauses if 3 * (until - since) > self.deadline_ns)
+
+@dataclass(frozen=True)
+class DowntimeGap(OutageGap):
+    """An outage of one of the user's applications."""
+
+    title = "`application-downtime`"
+
+    def reach(self, table: Table) -> Intervals:
+        """Returns when a working leader was within reach."""
+        return within_reach(table, self.application, self.accepting, *self.span)
+
+    def downtime(self, table: Table) -> Intervals:
+        """Returns the times that count against the limit, including any that a lack of CPU time may explain."""
+        return self.reach(table) - _mostly_working(self) - _unasked(self) - _retransmitting(table, self)
+
+    def is_hopeless(self, table: Table, margin_ns: int = 0) -> bool:
+        """Returns True if healing the faults has not ended the outage, so that more faults would test nothing."""
+        patience_ns = RETURN_AFTER_SILENCE_NS if silent_faults(table, *self.span) else RETURN_NS
+        healed = self.downtime(table) - table.when(*EFFECTS).may
+        return not self.outage.is_over and healed.length_ns > patience_ns + margin_ns
 
 
-class ReconnectGap(RecoveryGap):
-    """An outage of one of the user's applications, for proving that it did not reconnect."""
-
-    title = "`did-not-reconnect`, for your application"
-
-
-class ProxyGap(RecoveryGap):
+class ProxyGap(OutageGap, RequestGap):
     """An outage of the automatic client. It has short timeouts and one connection, so it needs no extra time."""
 
     title = "`did-not-reconnect`, for Onethrone's client of a proxy or the Sentinels"
+    idle_reason = Reason("few-tries", "the application did not keep trying")
+
+    def idle(self, table: Table) -> Intervals:
+        """Returns the pauses of more than a third of the deadline."""
+        tries = Intervals((request.invoke.time, request.invoke.time + 1) for request in self.outage.requests)
+        pauses = tries.gaps(self.outage.since, self.until)
+        return Intervals((since, until) for since, until in pauses if 3 * (until - since) > self.deadline_ns)
 
 
 class SlowProxyGap(Gap):
@@ -119,48 +133,18 @@ class SlowProxyGap(Gap):
     title = "`slow-reconnect`, for Onethrone's client of a proxy or the Sentinels"
 
 
-@dataclass(frozen=True)
-class DowntimeGap(RequestGap):
-    """The part of an application's outage that belongs to one failover."""
-
-    title = "`application-downtime`"
-    idle_reason = Reason("few-tries", "Onethrone sent it no requests for part of that time")
-    application: TestedApplication
-    outage: Outage = field(compare=False)
-
-    def shortage(self, table: Table) -> cpu.Shortage:
-        """Returns what a lack of CPU time may have cost the application and the servers."""
-        return cpu.shortage(table, cpu.with_dependencies(table, self.hosts | {self.application.host}), *self.span)
-
-    def idle(self, table: Table) -> Intervals:
-        """Returns the pauses just before a recovery. Traffic pauses if the host is unreachable, or requests hang."""
-        pauses, until = [], min(self.outage.until, observed_until(table, self.application))
-        for request, following in zip_longest(self.outage.requests, self.outage.requests[1:]):
-            if request.is_ok or (following and not following.is_ok):
-                continue
-            start = request.invoke.time
-            if self.application.is_program:
-                start = request.answer.time if request.answer else FOREVER
-            pauses.append((start, following.invoke.time if following else until))
-        return Intervals((start, end) for start, end in pauses if end - start > REQUEST_GAP_MAX_NS)
+def downtime_gap(table: Table, application: TestedApplication, outage: Outage) -> DowntimeGap:
+    """Returns the gap for an outage in a finished run."""
+    return DowntimeGap.of(table, application, outage, accepting_writes(table), observed_until(table, application))
 
 
-def _not_required(table: Table, gap: RecoveryGap) -> Intervals:
+def _not_required(table: Table, gap: OutageGap) -> Intervals:
     return gap.outside(Intervals((start, end) for start, end, _ in required(table, gap.application, *gap.span)))
 
 
-def _interruptions(table: Table, gap: RecoveryGap) -> Intervals:
+def _interruptions(table: Table, gap: OutageGap) -> Intervals:
     """Returns when the application was not required to work, and the instants at which the cluster changed."""
     return _not_required(table, gap) | instants(start for start, _, _ in required(table, gap.application, *gap.span))
-
-
-def _may_hang(table: Table, gap: ReconnectGap) -> Intervals:
-    return _interruptions(table, gap) | _hindering_faults(table, gap.outage.since)
-
-
-def _first_failover(table: Table, gap: RecoveryGap) -> Intervals:
-    since = gap.outage.since
-    return NEVER if gap.application.is_automatic else Intervals([(since, since + table.run.convergence_ns)])
 
 
 def _after_proxy_fault(table: Table, gap: ProxyGap) -> Intervals:
@@ -168,62 +152,51 @@ def _after_proxy_fault(table: Table, gap: ProxyGap) -> Intervals:
     return Intervals([(hits.first_from(gap.outage.since), FOREVER)])
 
 
-def _effect_times(fault: RecordedFault) -> Intervals:
-    """Returns the times at which a fault may have had any effect."""
-    return union(extent.may for extent in fault.effects.values())
+def _unasked(gap: DowntimeGap) -> Intervals:
+    """Returns the pauses in our requests. Traffic pauses if the host is unreachable, or too many requests hang."""
+    asked: list[Span] = []
+    for request, following in zip_longest(gap.outage.requests, gap.outage.requests[1:]):
+        until = request.invoke.time + 1
+        # An HTTP service may have recovered long before an old request to it times out.
+        if gap.application.is_program or request.is_ok or (following and not following.is_ok):
+            until = max(until, request.answer.time if request.answer else FOREVER)
+        asked.append((request.invoke.time, until))
+    return Intervals((start, end) for start, end in gap.outside(Intervals(asked)) if end - start > REQUEST_GAP_MAX_NS)
 
 
-def _hindering_faults(table: Table, since: int) -> Intervals:
-    """Returns when a fault may keep a correct application from recovering, in an outage that began at `since`."""
-    faults = [fault for fault in table.faults if fault.until > since]
-    others = union(_effect_times(fault) for fault in faults if fault.f not in REFUSING_FAULTS)
-    old_leader_down = Intervals(
-        (start, end)
-        for fact, extent in table.rows("down")
-        for start, end in extent.sure.overlapping(since, FOREVER)
-        if table.when("leads", of=fact.host).may.overlapping(since - ROLE_LAG_NS, start)
-    )
-    services_hit = table.when(*ON_HOSTS, of=frozenset(table.run.services)).may
-    return others | services_hit | (table.when(*EFFECTS).may - old_leader_down)
+def _mostly_working(gap: DowntimeGap) -> Intervals:
+    """Returns when most requests succeeded promptly. `late_errors` checks the other requests of those times."""
+    requests, spans = gap.outage.requests, list[Span]()
+    for first in range(0, len(requests), SAMPLE):
+        sample = requests[first : first + SAMPLE + 1]
+        served = [(one.invoke.time, one.answer.time) for one in sample if one.answer and one.is_ok]
+        prompt = [sent_at for sent_at, answered_at in served if answered_at - sent_at < OUTAGE_MIN_NS]
+        if 2 * len(prompt) > len(sample):
+            # A program sends nothing while it hangs, so a single request can be most of the time.
+            spans += [(start, end) for start, end in pairwise(prompt) if end - start <= REQUEST_GAP_MAX_NS]
+    return Intervals(spans)
 
 
-def _tcp_backoff(table: Table, since: int, view: View) -> Intervals:
-    """Returns when TCP may not yet have retried a packet that a fault dropped in an outage that began at `since`.
+def _retransmitting(table: Table, gap: DowntimeGap) -> Intervals:
+    """Returns the end of an outage, if it may only be TCP's backoff after we dropped the packets to the current leader.
 
-    TCP doubles the time between its retries, so the next one may take as long as the silence has lasted. The host of a
-    paused server still acknowledges packets.
+    That connection is sound, so even a correct client may keep it. TCP doubles the time between its retries, so the
+    next one may take as long as the silence did. An outage that outlasts this has another cause, and counts in full.
     """
-    faults = [fault for fault in silent_faults(table, since, FOREVER) if fault.started or view == "may"]
-    dropping = [fault for fault in faults if any(fact.kind != "paused" for fact in fault.effects)]
-    silent_since = max(since, min((fault.since for fault in dropping), default=since))
-    ends = (fault.until for fault in dropping if fault.until < FOREVER)
-    return Intervals((end, end + min(TCP_BACKOFF_MAX_NS, end - silent_since)) for end in ends)
-
-
-def _cannot_work(table: Table, gap: DowntimeGap, faults: View) -> Intervals:
-    """Returns when certain or possible faults left no healthy, writable majority, or affected the route to it."""
-    majorities = expected_majority(table, "sure") if faults == "sure" else certain_majority(table)
-    possible: list[Span] = []
-    for since, until, majority in majorities.within(*gap.span):
-        if majority and not (majority.is_read_only or majority.is_gray):
-            for start, end, leading in leaders(table).within(since, until):
-                leader = min(leading & majority.hosts, default="")
-                possible += route_affected(table, gap.application, leader).seen(faults).gaps(start, end)
-    return gap.outside(Intervals(possible))
+    path, spans = proxies(table, gap.application) | {gap.application.host}, list[Span]()
+    for fault in silent_faults(table, gap.outage.since, gap.until):
+        hosts = path | (leaders(table).at(fault.since) & leaders(table).at(gap.until - 1))
+        has_dropped = any(fact.kind == "drops" and {fact.host, fact.peer} <= hosts for fact in fault.effects)
+        retried_at = fault.until + min(TCP_BACKOFF_MAX_NS, fault.until - fault.since) + OUTAGE_MIN_NS
+        if has_dropped and fault.f != "refuse" and fault.until < gap.until <= retried_at:
+            spans.append((fault.until, gap.until))
+    return Intervals(spans)
 
 
 RULES = (
     GapRule(
-        name="first-failover",
-        applies_to=RecoveryGap,
-        effect="subtracts",
-        label="for the failover",
-        when="The first failover deadline of an outage of your application.",
-        allowance=_first_failover,
-    ),
-    GapRule(
         name="leader-unreachable",
-        applies_to=RecoveryGap,
+        applies_to=OutageGap,
         effect="subtracts",
         label="without a working leader in reach",
         when="The cluster accepts no writes or has a gray failure, or a fault affects the leader or the "
@@ -232,23 +205,30 @@ RULES = (
         uncertainty=_not_required,
     ),
     GapRule(
-        name="faults-active",
-        applies_to=ReconnectGap,
-        effect="splits",
-        label="while faults may have kept it from reconnecting",
-        when="The leader or the majority changes, or any fault is active. The exception is a `kill` or `stop` of "
-        "members that include the old leader, because they refuse connections.",
-        allowance=lambda table, gap: _may_hang(table, gap) - unconfirmed(table),
-        uncertainty=_may_hang,
+        name="mostly-working",
+        applies_to=DowntimeGap,
+        effect="subtracts",
+        label="in which most requests succeeded",
+        when="Most requests succeed within a second. The others count toward `application-errors`.",
+        allowance=lambda _, gap: _mostly_working(gap),
     ),
     GapRule(
-        name="tcp-backoff",
-        applies_to=ReconnectGap,
+        name="nothing-sent",
+        applies_to=DowntimeGap,
         effect="subtracts",
-        label="for TCP retransmissions",
-        when="After a fault that dropped packets, for as long as the silence has lasted, up to 2 minutes.",
-        allowance=lambda table, gap: _tcp_backoff(table, gap.outage.since, "sure"),
-        uncertainty=lambda table, gap: _tcp_backoff(table, gap.outage.since, "may"),
+        label="without requests",
+        when="Onethrone sends no request for more than 3 s, and is not waiting for an answer.",
+        uncertainty=lambda _, gap: _unasked(gap),
+        reason=lambda _table, _gap: NO_REQUESTS,
+    ),
+    GapRule(
+        name="retransmission",
+        applies_to=DowntimeGap,
+        effect="subtracts",
+        label="until TCP resent the packets that a fault had dropped",
+        when="A fault silently dropped the application's packets to a leader that is still the leader, and the outage "
+        "ends within as long again, at most 2 minutes.",
+        allowance=_retransmitting,
     ),
     GapRule(
         name="proxy-interrupted",
@@ -275,15 +255,5 @@ RULES = (
         label="while other clients could not write either",
         when="The clients that connect directly cannot write either.",
         allowance=lambda table, gap: gap.outside(writes.served(table)),
-    ),
-    GapRule(
-        name="failover-impossible",
-        applies_to=DowntimeGap,
-        effect="subtracts",
-        label="while faults left no way to recover",
-        when="There is no healthy majority that can accept writes, there is a gray failure, or a fault affects the "
-        "route.",
-        allowance=lambda table, gap: _cannot_work(table, gap, "sure"),
-        uncertainty=lambda table, gap: _cannot_work(table, gap, "may"),
     ),
 )

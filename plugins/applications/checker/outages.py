@@ -54,6 +54,11 @@ class NormalBehavior(NamedTuple):
     """The share of requests that may fail without counting as a burst."""
     stall_ns: int
     """The shortest time without a success that counts as a stall."""
+    first_fault_at: int
+    error_rate: float
+    """The share of requests that failed."""
+    allowed_error_rate: float
+    """The share that may keep failing after a recovery: the user's limit, or else `error_rate` and its margin."""
 
 
 class Outage(NamedTuple):
@@ -71,7 +76,7 @@ class Outage(NamedTuple):
         return self.until < FOREVER
 
 
-def baseline(requests: Iterable[Attempt], first_fault_at: int) -> NormalBehavior:
+def baseline(requests: Iterable[Attempt], first_fault_at: int, max_error_rate: float | None) -> NormalBehavior:
     """Returns an application's tolerated error rate, and how long it may go without a success before that is an outage.
 
     Both come from the `requests`, in sending order, that were answered before `first_fault_at`. The error rate is an
@@ -84,7 +89,10 @@ def baseline(requests: Iterable[Attempt], first_fault_at: int) -> NormalBehavior
     share = (errors + 3 * math.sqrt(errors + 1) + 3) / max(1, len(answered))
     usual_ns = latencies_ns[len(latencies_ns) * 3 // 4] if latencies_ns else 0
     stall_ns = max(OUTAGE_MIN_NS, 3 * usual_ns)
-    return NormalBehavior(min(ERROR_SHARE_MAX, max(ERROR_SHARE_MIN, share)), stall_ns)
+    share = min(ERROR_SHARE_MAX, max(ERROR_SHARE_MIN, share, 2 * (max_error_rate or 0)))
+    if max_error_rate is None:
+        max_error_rate = (errors + 2 * math.sqrt(errors)) / max(1, len(answered))
+    return NormalBehavior(share, stall_ns, first_fault_at, errors / max(1, len(answered)), max_error_rate)
 
 
 def sent(requests: Iterable[Attempt]) -> list[Attempt]:

@@ -32,9 +32,9 @@ from onethrone.plugins.applications.checker.outages import Outage
 from onethrone.plugins.applications.checker.run_part import applications_of
 
 DEADLINE_MIN_NS: Final = 60_000_000_000
-"""How long an application may take. A proxy's health check interval is unknown, so this allows three 20 s apart."""
-TCP_BACKOFF_MAX_NS: Final = 120_000_000_000
-"""The longest time between two retransmissions on Linux (TCP_RTO_MAX)."""
+"""How long the automatic client may take. A proxy's health check interval is unknown: this allows three 20 s apart."""
+HOLD_MAX_NS: Final = 600_000_000_000
+"""The most downtime that a run waits for, whatever the user's limit is."""
 ROLE_LAG_NS: Final = 3_000_000_000
 """How far apart an outage and the change of roles that caused it may appear, since roles and requests are sampled."""
 REFUSING_FAULTS: Final = ("kill", "stop")
@@ -77,18 +77,13 @@ def deadline_ns(run: RunOp, application: TestedApplication) -> int:
     """Returns how long the timers of an application may run."""
     if application.is_automatic:
         return max(DEADLINE_MIN_NS, run.convergence_ns + run.client_timeout_ns)
-    return DEADLINE_MIN_NS
+    return round(applications_of(run)[application.via].max_downtime_s * 1e9)
 
 
 def longest_proof_ns(run: RunOp) -> int:
-    """Returns how long a run may have to watch an outage to prove that an application missed its recovery deadline.
-
-    For the user's applications, that is the deadline plus the time allowed for a failover or for TCP backoff. Without
-    them, it is the deadline of Onethrone's own proxy or Sentinel client. Both assume that the timer never restarts.
-    """
-    if applications_of(run):
-        return DEADLINE_MIN_NS + max(run.convergence_ns + run.client_timeout_ns, TCP_BACKOFF_MAX_NS)
-    return deadline_ns(run, TestedApplication(""))
+    """Returns how long a run watches an outage to prove that it is too long, if the timer never pauses."""
+    limits_ns = [min(HOLD_MAX_NS, deadline_ns(run, application)) for application in of_user(run)]
+    return max([deadline_ns(run, TestedApplication("")), *limits_ns])
 
 
 # ---- what happened to it ---------------------------------------------------------------------------------------------
@@ -100,8 +95,15 @@ def outages_of(table: Table, application: TestedApplication) -> list[Outage]:
     if application.is_automatic:
         return list(_outages_of_automatic_client(table))
     requests = applications.requests(table, application.via)
-    normal = outages.baseline(requests, min((fault.since for fault in table.faults), default=FOREVER))
+    normal = normal_behavior(table, application)
     return outages.find(requests, normal, steps_at(table), observed_until(table, application))
+
+
+@derived
+def normal_behavior(table: Table, application: TestedApplication) -> outages.NormalBehavior:
+    """Returns how one of the user's applications behaved before the first fault of a finished run."""
+    requests, entry = applications.requests(table, application.via), applications_of(table.run)[application.via]
+    return outages.baseline(requests, min(steps_at(table), default=FOREVER), entry.max_error_rate)
 
 
 def _outages_of_automatic_client(table: Table) -> Iterator[Outage]:

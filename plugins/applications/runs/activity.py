@@ -77,7 +77,7 @@ class ApplicationActivity(Activity):
             return ActivityPreview()
         return ActivityPreview(
             steps=[line for application in self._applications for line in _describe_application(application)],
-            delays=[f"An application that hangs can add about {longest_proof_ns(run) / 60e9:.0f} min each time."],
+            delays=[f"An application that hangs can add about {longest_proof_ns(run) / 60e9 + 1:.0f} min."],
             explained_keys=["applications"],
         )
 

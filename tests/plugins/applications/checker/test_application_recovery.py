@@ -20,7 +20,7 @@ from tests.checker.history_builder import delay_ok, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
 FAULT_S, PROMOTED_S, NEVER = 30, 34, 9999
-"""The failover deadline is 10 s, so an application that is down from `FAULT_S` on has until 100 s."""
+"""An application that is down from `FAULT_S` on has until 94 s."""
 
 Answer = tuple[str | None, float]
 """A request's error, or None if it succeeds, and how many seconds it takes."""
@@ -92,23 +92,22 @@ def summary(verdict: Verdict) -> tuple[object, list[str]]:
 
 PASSED: tuple[object, list[str]] = (True, [])
 INCONCLUSIVE: tuple[object, list[str]] = ("unknown", [])
-SLOW, STUCK = (True, ["slow-reconnect"]), (False, ["did-not-reconnect"])
+STUCK, ERRORS = (False, ["application-downtime"]), (False, ["application-errors"])
 
 
 @pytest.mark.parametrize(
     ("how", "healed_s", "back_s", "expected", "advice"),
     [
-        ("kill", 110, 98, PASSED, ""),
-        ("kill", 110, 104, SLOW, "Look the leader up again"),
+        ("kill", 110, 93, PASSED, ""),
+        ("kill", 110, 96, STUCK, "raise max_downtime_s"),
         ("kill", 110, 112, STUCK, "Look the leader up again"),
-        ("host-kill", 110, 112, SLOW, "socket timeout"),
+        ("host-kill", 110, 112, STUCK, "socket timeout"),
         ("kill", 40, NEVER, STUCK, "read-only"),
-        ("kill", 40, 110, SLOW, "read-only"),
-        ("kill", 80, NEVER, ("unknown", ["slow-reconnect"]), "read-only"),
+        ("kill", 80, NEVER, STUCK, "read-only"),
     ],
-    ids=["in time", "late", "until the old one is back", "silent", "healed", "late after healing", "no time"],
+    ids=["in time", "late", "until the old one is back", "silent", "healed", "healed halfway"],
 )
-def test_a_missed_deadline_fails_the_run_only_if_nothing_excuses_it(
+def test_a_minute_of_downtime_with_a_primary_within_reach_fails_the_run(
     how: str, healed_s: int, back_s: int, expected: object, advice: str, tmp_path: Path
 ) -> None:
     builder = failover(how, healed_s)
@@ -122,10 +121,10 @@ def test_a_missed_deadline_fails_the_run_only_if_nothing_excuses_it(
         assert "api was down for" in str(explanation_of(builder.ops, verdict))
 
 
-@pytest.mark.parametrize(("now_s", "expected"), [(108, []), (115, ["did-not-reconnect"])])
-def test_during_the_run_it_has_not_failed_while_it_could_still_be_merely_slow(now_s: int, expected: list[str]) -> None:
-    builder = failover("kill", healed_s=110)
-    send(builder, down_until(NEVER))
+@pytest.mark.parametrize(("now_s", "back_s", "expected"), [(108, NEVER, []), (120, 102, []), (120, NEVER, STUCK[1])])
+def test_downtime_stops_the_run_only_if_healing_does_not_help(now_s: int, back_s: int, expected: list[str]) -> None:
+    builder = failover("kill", healed_s=100)
+    send(builder, down_until(back_s))
     so_far = [op for op in builder.ops if op.time <= now_s * 10**9]
     assert [failure.code for failure in certain_failures(so_far, now_s * 10**9)] == expected
 
@@ -139,12 +138,42 @@ def test_it_is_enforced_without_a_failover_deadline_or_built_in_clients(tmp_path
     assert summaries_of(verdict)[0].outages[0].cluster_recovered_at == PROMOTED_S * 10**9
 
 
-@pytest.mark.parametrize(("end_s", "expected"), [(180, ("unknown", ["slow-reconnect"])), (230, STUCK)])
-def test_after_a_silent_fault_tcp_first_gets_time_to_retransmit(end_s: int, expected: object, tmp_path: Path) -> None:
-    builder = failover("host-kill", 95, end_s, kind="program")
+@pytest.mark.parametrize(("end_s", "expected"), [(75, INCONCLUSIVE), (100, STUCK)])
+def test_an_open_outage_is_uncertain_until_it_exceeds_the_limit(end_s: int, expected: object, tmp_path: Path) -> None:
+    builder = failover("host-kill", 70, end_s, kind="program")
     verdict = checked(builder, down_until(NEVER, took_s=NEVER), tmp_path, end_s, is_program=True)
     assert summary(verdict) == expected
-    assert "its requests hung" in verdict.findings[0].message
+    assert all("its requests hung" in finding.message for finding in verdict.findings)
+
+
+@pytest.mark.parametrize(
+    ("how", "back_s", "expected"), [("partition", 105, PASSED), ("partition", 113, STUCK), ("refuse", 105, STUCK)]
+)
+def test_tcp_gets_time_to_resend_what_we_dropped(how: str, back_s: int, expected: object, tmp_path: Path) -> None:
+    builder = failover(healed_s=40, max_downtime_s=10)
+    builder.fault("f2", how, partition("api", "n1 n2"), 50, 80)
+    assert summary(checked(builder, lambda time: ("timeout", 1) if 50 <= time < back_s else OK, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("back_s", "expected"), [(620, PASSED), (642, INCONCLUSIVE)])
+def test_a_limit_that_the_run_did_not_wait_for_is_not_met(back_s: int, expected: object, tmp_path: Path) -> None:
+    builder = failover(healed_s=640, end_s=650, kind="program", max_downtime_s=3600)
+    hang = down_until(FAULT_S + 1, took_s=back_s - FAULT_S)
+    assert summary(checked(builder, hang, tmp_path, 650, is_program=True)) == expected
+
+
+@pytest.mark.parametrize(("is_used", "expected"), [(True, PASSED), (False, STUCK)])
+def test_a_fault_on_another_service_excuses_only_its_users(is_used: bool, expected: object, tmp_path: Path) -> None:
+    builder = failover(healed_s=40, has_proxy=is_used)
+    builder.hit([{"down": ["lb"]}], 41, 105)
+    assert summary(checked(builder, down_until(110), tmp_path)) == expected
+
+
+def test_the_cluster_is_not_down_while_we_send_its_primary_nothing(tmp_path: Path) -> None:
+    builder = failover(healed_s=40)
+    builder.entries = [entry for entry in builder.entries if not (entry[2].f == "create" and 34.9 < entry[0] < 41.9)]
+    (outage,) = summaries_of(checked(builder, down_until(50), tmp_path))[0].outages
+    assert round(outage.cluster_recovered_at / 1e9) == PROMOTED_S
 
 
 @pytest.mark.parametrize(
@@ -154,8 +183,8 @@ def test_after_a_silent_fault_tcp_first_gets_time_to_retransmit(end_s: int, expe
         ([{"down": ["lb"]}], PASSED),
         ([{"paused": ["api"]}], PASSED),
         ([{"down": ["d1", "d2"]}], PASSED),
-        ([{"down": ["d1"]}], SLOW),
-        (partition("api", "n1"), SLOW),
+        ([{"down": ["d1"]}], STUCK),
+        (partition("api", "n1"), STUCK),
     ],
 )
 def test_only_a_fault_on_the_route_to_the_new_primary_stops_the_timer(
@@ -167,7 +196,7 @@ def test_only_a_fault_on_the_route_to_the_new_primary_stops_the_timer(
 
 
 @pytest.mark.parametrize(
-    ("share", "before", "expected"), [(0.15, 0, STUCK), (0.5, 0.05, STUCK), (0.05, 0.05, PASSED), (0.01, 0, PASSED)]
+    ("share", "before", "expected"), [(0.15, 0, ERRORS), (0.5, 0.05, ERRORS), (0.05, 0.05, PASSED)]
 )
 def test_a_pool_with_broken_connections_has_not_recovered_but_usual_errors_are_fine(
     share: float, before: float, expected: object, tmp_path: Path
@@ -175,14 +204,14 @@ def test_a_pool_with_broken_connections_has_not_recovered_but_usual_errors_are_f
     verdict = checked(failover(healed_s=40), failing(share, before), tmp_path)
     assert summary(verdict) == expected
     outage = summaries_of(verdict)[0].outages[-1]
-    if expected == STUCK:
+    if expected == ERRORS:
         assert "% of its requests" in verdict.headline
         assert outage.failed_share == pytest.approx(share, abs=0.07)
     else:
         assert outage.until < (PROMOTED_S + 3) * 10**9
 
 
-@pytest.mark.parametrize(("down_s", "up_s", "expected"), [(50, 8, SLOW), (8, 50, PASSED)])
+@pytest.mark.parametrize(("down_s", "up_s", "expected"), [(50, 8, STUCK), (8, 50, PASSED)])
 def test_brief_service_between_long_outages_is_no_recovery(
     down_s: int, up_s: int, expected: object, tmp_path: Path
 ) -> None:
@@ -259,7 +288,7 @@ def crash(builder: PrimaryHistoryBuilder, at: float, restarts: bool) -> None:
     [
         ([30.1], False, NEVER, (False, ["application-exited"])),
         ([30.1], True, 36, (True, ["application-restarted"])),
-        (range(31, 120, 4), True, NEVER, (False, ["did-not-reconnect", "application-restarted"])),
+        (range(31, 120, 4), True, NEVER, (False, ["application-downtime", "application-restarted"])),
     ],
 )
 def test_an_exit_is_a_failure_unless_a_restart_helps(
@@ -300,10 +329,10 @@ def test_the_limit_on_downtime_counts_only_time_in_which_service_was_possible(
 
 @pytest.mark.parametrize(
     ("back_s", "sent_again_s", "expected"),
-    [(33, 48, INCONCLUSIVE), (33, NEVER, INCONCLUSIVE), (50, 48, (False, ["application-downtime"]))],
+    [(33, 48, INCONCLUSIVE), (33, NEVER, INCONCLUSIVE), (50, 48, INCONCLUSIVE)],
     ids=["works at the next request", "no next request", "still down at the next request"],
 )
-def test_a_time_without_requests_is_downtime_only_if_the_next_request_fails(
+def test_a_time_without_requests_is_never_proven_downtime(
     back_s: int, sent_again_s: int, expected: object, tmp_path: Path
 ) -> None:
     def answer(time: float) -> Answer:
@@ -333,7 +362,7 @@ def waits_end_s(builder: PrimaryHistoryBuilder, *begin_s: float) -> list[float]:
 
 
 @pytest.mark.parametrize(
-    ("behavior", "end_s"), [(down_until(50), 56), (down_until(NEVER), 107), (failing(0.2), 107), (lambda _: OK, 38)]
+    ("behavior", "end_s"), [(down_until(50), 56), (down_until(NEVER), 101), (failing(0.2), 109), (lambda _: OK, 38)]
 )
 def test_a_wait_lasts_until_the_application_recovers_or_has_had_its_time(behavior: Behavior, end_s: int) -> None:
     builder = failover()
@@ -341,19 +370,72 @@ def test_a_wait_lasts_until_the_application_recovers_or_has_had_its_time(behavio
     assert waits_end_s(builder, 31) == [pytest.approx(end_s, abs=1)]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("how", "last_end_s"), [("host-kill", 110 + 80 + 66), ("kill", 120)])
-def test_after_a_missed_deadline_only_full_recovery_waits_and_only_without_a_verdict(how: str, last_end_s: int) -> None:
-    builder = failover(how, 110, end_s=260)
-    builder.phase("everyone", 119)
-    send(builder, down_until(NEVER), 260)
-    assert waits_end_s(builder, 31, 115, 120) == pytest.approx([107, 115, last_end_s], abs=1)
+@pytest.mark.parametrize(("how", "given_up_s"), [("host-kill", 156), ("kill", 126)])
+def test_after_a_missed_limit_it_gets_one_chance_to_come_back(how: str, given_up_s: int) -> None:
+    builder = failover(how, 105, end_s=170)
+    builder.phase("everyone", 160)
+    send(builder, down_until(NEVER), 170)
+    assert waits_end_s(builder, 95, 120, 165) == pytest.approx([101, given_up_s, 165], abs=1)
+
+
+def test_a_wait_makes_up_for_the_time_without_a_cpu() -> None:
+    builder = failover(end_s=140, run={"client_timeout_s": 2})
+    builder.wait_for_cpu("api", 45, 65)
+    send(builder, down_until(NEVER), 140)
+    assert waits_end_s(builder, 95) == [pytest.approx(119, abs=3)]
+
+
+def one_in(count: int, took_s: float = 0.01, since_s: float = FAULT_S) -> Behavior:
+    return lambda time: ("closed", took_s) if time > since_s and round(time * 5) % count == 0 else OK
+
+
+def stale_pool(size: int) -> Behavior:
+    """Picks connections at random. Each fails once after the failover."""
+    rng = random.Random(1)
+    picks = [rng.randrange(size) for _ in range(2000)]
+    first_uses = {5 * PROMOTED_S + picks.index(connection) for connection in range(size)}
+    return lambda time: ("closed", 0.01) if round(time * 5) in first_uses else OK
+
+
+LATE_ERRORS = {
+    "1 in 32": (one_in(32), None, ERRORS, 120),
+    "1 in 100": (one_in(100), None, ERRORS, 200),
+    "1 in 32 hangs": (one_in(32, took_s=10), None, ERRORS, 130),
+    "above the limit": (one_in(8), 0.02, ERRORS, 120),
+    "below the limit": (one_in(8), 0.2, PASSED, 60),
+    "as before the faults": (one_in(32, since_s=0), None, PASSED, 60),
+    "stale connections": (stale_pool(30), None, PASSED, 130),
+    "stray error": (lambda time: ("closed", 0.01) if time == 45 else OK, None, PASSED, 110),
+    "no error": (lambda _: OK, None, PASSED, 55),
+}
+
+
+@pytest.mark.parametrize("case", LATE_ERRORS)
+def test_the_run_watches_late_errors_until_it_knows_whether_they_last(case: str, tmp_path: Path) -> None:
+    behavior, limit, expected, latest_s = LATE_ERRORS[case]
+    builder = failover(healed_s=37, end_s=latest_s, max_error_rate=limit)
+    builder.phase("everyone", 38)
+    send(builder, behavior, latest_s)
+    (end_s,) = waits_end_s(builder, 39)
+    assert end_s < latest_s
+    ended = failover(healed_s=37, end_s=int(end_s), max_error_rate=limit)
+    verdict = checked(ended, behavior, tmp_path, int(end_s) - 2)
+    assert summary(verdict) == expected
+    assert expected == PASSED or "closed" in str(explanation_of(ended.ops, verdict))
+
+
+@pytest.mark.parametrize(("end_s", "is_starved"), [(80, False), (120, True)])
+def test_late_errors_prove_nothing_in_a_short_or_starved_run(end_s: int, is_starved: bool, tmp_path: Path) -> None:
+    builder = failover(healed_s=40, end_s=end_s)
+    if is_starved:
+        builder.wait_for_cpu("api", 45, end_s)
+    assert summary(checked(builder, one_in(32, took_s=0.5), tmp_path, end_s)) == INCONCLUSIVE
 
 
 def test_a_wait_does_not_end_while_a_few_errors_may_be_the_start_of_an_outage() -> None:
     builder = failover()
     send(builder, lambda time: ("read-only", 0.01) if time >= PROMOTED_S and time % 1 == 0 else OK)
-    assert waits_end_s(builder, 31) == [pytest.approx(PROMOTED_S + 10 + 66, abs=1)]
+    assert waits_end_s(builder, 31) == [pytest.approx(PROMOTED_S + 4 + 66, abs=1)]
 
 
 def test_no_wait_includes_an_application_that_has_exited_for_good() -> None:
@@ -379,10 +461,10 @@ def test_the_time_in_which_a_fault_blocks_the_route_makes_no_outage_notable(
 
 
 @pytest.mark.parametrize(
-    ("healed_at", "delay_s", "outcome"), [(49, 0, "failed"), (49, 2, "inconclusive"), (51, 2, "warnings")]
+    ("healed_at", "delay_s", "outcome"), [(49, 0, "failed"), (49, 2, "inconclusive"), (51, 2, "passed")]
 )
 def test_a_slowly_confirmed_heal_is_an_uncertainty(healed_at: int, delay_s: int, outcome: str, tmp_path: Path) -> None:
     builder = failover("kill", healed_s=110)
     builder.fault("f2", "pause", [{"paused": ["api"]}], 45, healed_at)
     delay_ok(builder, healed_at, delay_s)
-    assert checked(builder, down_until(112), tmp_path).outcome == outcome
+    assert checked(builder, down_until(99), tmp_path).outcome == outcome
