@@ -10,7 +10,7 @@ The checker uses them for each history whose `run` op names the plug-in.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import ClassVar
 
 import msgspec
@@ -18,7 +18,7 @@ import msgspec
 from onethrone.checker.analysis.occurrences import EvidenceCheck
 from onethrone.checker.facts.table import Table
 from onethrone.checker.interface import Guarantee
-from onethrone.checker.model.results import Reason
+from onethrone.checker.model.results import LimitResult, Reason, Result
 from onethrone.checker.model.schema import RunOp
 from onethrone.extension import ExtensionPoint, Loader
 
@@ -28,11 +28,12 @@ class VerdictPart(msgspec.Struct, omit_defaults=True):
 
     follows: ClassVar[str] = ""
     """The key of `results.json` after which its keys stand. By default, they follow all fields of the verdict."""
-    has_own_subject: ClassVar[bool] = False
-    """Whether the run is mainly about something that uses the cluster, with its own writes and outages.
+    in_short_result: ClassVar[bool] = False
+    """Whether its keys also appear in the short result that `onethrone run --json` prints."""
 
-    Its keys then also appear in the short result that `onethrone run --json` prints.
-    """
+    def limits(self, run: RunOp, results: Sequence[Result], reasons: Sequence[Reason]) -> Iterable[LimitResult]:
+        """Returns the table of limits for its `Checks.subjects`. `reasons` say why the run is inconclusive."""
+        return ()
 
     def passed_headline(self, failovers: int) -> str | None:
         """Returns the headline of a run that passed without warnings, or None for the usual one about the cluster."""
@@ -67,6 +68,13 @@ class Checks:
         """Returns a guarantee of the core as this plug-in's runs need it, such as with a further violation type."""
         return guarantee
 
+    def subjects(self, run: RunOp) -> Iterable[str]:
+        """Returns the names of the programs that the run tests instead of the cluster that they use.
+
+        The verdict is then about them (`checker.conclusions.environment`).
+        """
+        return ()
+
     def own_services(self, run: RunOp) -> Iterable[str]:
         """Returns the hosts of the services whose recovery its guarantees check. `service-recovery` skips them."""
         return ()
@@ -90,3 +98,8 @@ CHECKS: ExtensionPoint[Loader[Checks]] = ExtensionPoint("checks")
 def checks_of(plugins: Iterable[str]) -> list[Checks]:
     """Loads the checks of these plug-ins. Raises PluginError if one of the plug-ins is missing."""
     return [load() for load in CHECKS.of(plugins)]
+
+
+def subjects_of(run: RunOp) -> list[str]:
+    """Returns the names of what a run tests, or [] if it tests the cluster itself."""
+    return [name for checks in checks_of(run.plugins) for name in checks.subjects(run)]

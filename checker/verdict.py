@@ -19,8 +19,9 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.analysis import failovers
 from onethrone.checker.analysis.reported_errors import LoggedError, LoggedErrorCounter
-from onethrone.checker.checks import VerdictPart, checks_of
+from onethrone.checker.checks import VerdictPart, checks_of, subjects_of
 from onethrone.checker.conclusions import (
+    environment,
     exact_times,
     fail_on,
     group_results,
@@ -44,6 +45,7 @@ from onethrone.checker.model.gap_record import GapRecord
 from onethrone.checker.model.ledger import WriteCounts
 from onethrone.checker.model.levels import WarningPolicy
 from onethrone.checker.model.results import (
+    LimitResult,
     Reason,
     Result,
     SettingResult,
@@ -56,11 +58,13 @@ from onethrone.checker.model.results import (
 from onethrone.checker.model.schema import OUT_OF_TIME, EarlyStop, InvalidValue
 from onethrone.checker.text.vocabulary import ZAB, Vocabulary
 from onethrone.checker.violations import dns_outages, fault_impact
-from onethrone.checker.violations.impact import ImpactSentence, by_badness, impact_of, worst_first
+from onethrone.checker.violations.impact import ImpactSentence, by_badness, headline_failures, impact_of, worst_first
 from onethrone.extension import NO_PARTS, Parts
 
 Outcome = Literal["passed", "warnings", "failed", "inconclusive"]
 """The result of a run as people see it. "warnings" is PASSED WITH WARNINGS, which Jepsen's `valid` cannot express."""
+
+_ROOT_CAUSES = ("own-error", "disturbed", environment.UNAVAILABLE)
 
 
 class Verdict(msgspec.Struct, omit_defaults=True):
@@ -122,6 +126,12 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """The codes of the warnings that the run would have noticed (`checker.conclusions.fail_on`)."""
     stopped_early: EarlyStop | None = None
     """When and why the run stopped injecting faults, if it skipped some."""
+    subjects: list[str] = []
+    """The programs that the verdict is about, if the cluster is only their environment."""
+    limits: list[LimitResult] = []
+    """How the `subjects` did against each of their limits."""
+    environment: str = ""
+    """In a run with `subjects`, one line about the cluster."""
     plugins: tuple[str, ...] = ()
     """The plug-ins that the run used. `results.json` omits them, so they are read from the history next to it."""
     parts: Parts = NO_PARTS
@@ -148,11 +158,6 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def leader_title(self) -> str:
         """What to call the leader that the run tested, such as "primary"."""
         return self.election.leader_title.format(leader=self.words.leader)
-
-    @property
-    def is_about_cluster(self) -> bool:
-        """False if a plug-in gives the run another main subject, so that text about the cluster has to name it."""
-        return not any(part.has_own_subject for part in self.plugin_parts)
 
     @property
     def reasons(self) -> list[str]:
@@ -205,8 +210,10 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         """The sum for the worst gap (`GapRecord.badness`), or "" if there is none.
 
         Also "" if the gap belongs to the worst finding, whose explanation has the sum, or if the run failed for
-        another reason and met every deadline.
+        another reason and met every deadline. A run with `subjects` has its `limits` instead.
         """
+        if self.subjects:
+            return ""
         for gap in self.gaps[:1]:
             is_explained = any(finding.gap == gap for finding in self.findings[:1])
             if not is_explained and (self.valid is not False or gap.outcome != "met"):
@@ -251,6 +258,21 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def findings(self) -> list[ViolationRecord]:
         """The violations and then the warnings, each worst first. Reports number them in this order, starting at 1."""
         return [*self.worst_first, *self.warnings]
+
+    @property
+    def main_finding(self) -> ViolationRecord | None:
+        """The finding to explain first: the worst one, unless it is only a warning about the environment."""
+        for finding in self.findings:
+            if finding.level == "failure" or not finding.is_environment:
+                return finding
+        return None
+
+    @property
+    def headline_impact(self) -> list[ImpactSentence]:
+        """The sentences that the headline consists of. Empty if it is not about a finding."""
+        if self.valid is True:
+            return [warning for warning in self.warning_impact if not warning.is_environment][:1]
+        return headline_failures(self.impact) if self.subjects else self.impact[:1]
 
     @property
     def noted(self) -> list[ViolationRecord]:
@@ -353,8 +375,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     def brief_parts(self) -> dict[str, Any]:
         """Returns the plug-ins' keys for the short result that `onethrone run --json` prints."""
-        brief = (msgspec.to_builtins(part) for part in self.plugin_parts if part.has_own_subject)
-        return {key: value for plain in brief for key, value in plain.items()}
+        brief = (msgspec.to_builtins(part) for part in self.plugin_parts if part.in_short_result)
+        keys = {key: value for plain in brief for key, value in plain.items()}
+        if self.subjects:
+            keys |= {"limits": msgspec.to_builtins(self.limits), "environment": self.environment}
+        return keys
 
     def _plain_fields(self) -> dict[str, Any]:
         """Returns the fields as plain data, with the keys of each part at the position that it asks for."""
@@ -380,9 +405,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
             for name in ("description", "warnings", "noted", "needs_proof", "unconfirmed", "dns_outages", "gaps"):
                 if not plain[name]:
                     del plain[name]
-        impact = [impact._asdict() for impact in self.impact]
+        impact = [impact.to_dict() for impact in self.impact]
         fields["outcome"] = self.outcome
-        fields["warnings"] = [warning._asdict() for warning in self.warning_impact]
+        fields["warnings"] = [warning.to_dict() for warning in self.warning_impact]
         if self.settings:
             fields["settings"] = msgspec.to_builtins(self.settings)
         fields["longest"] = msgspec.to_builtins(self.longest)
@@ -464,7 +489,7 @@ def check_table(
     # A server that died is often the cause of the other reasons, so the summary begins with it, unless we killed it.
     reasons = sorted(
         [*reasons, *_reasons_of(checked)],
-        key=lambda reason: (reason.code not in ("own-error", "disturbed"), reason.guarantee != "no-crash"),
+        key=lambda reason: (reason.code not in _ROOT_CAUSES, reason.guarantee != "no-crash"),
     )
     valid = combine(result.valid for result in checked)
     # Each of these may build and check a second table, so only a run that is about to pass pays for them.
@@ -503,9 +528,11 @@ def check_table(
         writes=writes,
         tested_codes=[name for name, why in untested.items() if why is None],
         stopped_early=table.end.stopped_early if table.end else None,
+        subjects=subjects_of(run),
         plugins=tuple(run.plugins),
         parts=Parts(*filter(None, (checks.part(table) for checks in checks_of(run.plugins)))),
     )
+    verdict.limits = [limit for part in verdict.plugin_parts for limit in part.limits(run, verdict.results, reasons)]
     # The sentences come last, because they quote properties of the verdict.
     _add_sentences(verdict, table, results)
     return verdict
@@ -534,7 +561,10 @@ def _check(guarantee: Guarantee, table: Table) -> Result:
         return not_reported(guarantee.name, "not applicable, because a primary and its replicas do not vote")
     if means_nothing or (guarantee.needs_faults and not run.faults_known):
         return Result(guarantee.name, True, checked=False)
-    return guarantee.check(table)
+    result = guarantee.check(table)
+    if subjects_of(run):
+        environment.set_aside(result, guarantee, run)
+    return result
 
 
 def _labels(table: Table) -> dict[str, str]:
@@ -642,9 +672,17 @@ def _add_sentences(verdict: Verdict, table: Table, results: dict[str, Result]) -
             errors.add(op)
     for violation in verdict.findings:
         violation.message = summary.name_systems(violation, verdict.run.get("systems", {}))
-    head = summary.summarize(
-        verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.plugin_parts
-    )
+    if verdict.subjects:
+        impact, leaderless_s = [*verdict.impact, *verdict.warning_impact], verdict.longest.leaderless_s
+        verdict.environment = environment.describe(impact, verdict.results, leaderless_s, verdict.leader_title)
+        head = summary.summarize_subjects(
+            verdict.valid, results, verdict.inconclusive, table, verdict.plugin_parts, verdict.limits
+        )
+        head = head._replace(text=f"{head.text} Cluster: {verdict.environment}.")
+    else:
+        head = summary.summarize(
+            verdict.valid, results, verdict.untestable, verdict.inconclusive, table, verdict.plugin_parts
+        )
     verdict.summary, verdict.headline, verdict.details = summary.append_sentences(
         head,
         verdict.early_stop_text,

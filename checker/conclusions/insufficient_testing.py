@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from onethrone.checker import catalog
 from onethrone.checker.analysis import run_stats
-from onethrone.checker.checks import checks_of
+from onethrone.checker.checks import checks_of, subjects_of
 from onethrone.checker.facts import clients, cpu, members, services, uncertainties
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER
@@ -78,7 +78,8 @@ def _untested(table: Table, results: Mapping[str, Result]) -> Iterator[Reason]:
     # If the run had a reason to stop before its first fault, "no fault" would only be a distraction.
     if all(codes.isdisjoint(checks.stops_before_faults) for checks in plugins):
         yield from _fault_reasons(table)
-    if not any(result.checked and not guarantees[name].presumed for name, result in results.items()):
+    is_enforced = any(result.checked and not guarantees[name].presumed for name, result in results.items())
+    if not (is_enforced or subjects_of(table.run)):
         yield NOTHING_CHECKED
 
 

@@ -16,14 +16,29 @@ from onethrone.checker.facts import cpu
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee
-from onethrone.checker.model.results import Reason, Result, Valid, ViolationRecord, format_duration, seconds
+from onethrone.checker.model.results import (
+    LimitResult,
+    Reason,
+    Result,
+    Valid,
+    ViolationRecord,
+    format_duration,
+    seconds,
+)
 from onethrone.checker.model.schema import UNSORTED_REPORTS, End, RunOp
 from onethrone.checker.model.units import Seconds
 from onethrone.checker.model.wording import GuaranteeSummary, describe_cluster
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.checker.violations import dns_outages
-from onethrone.checker.violations.impact import ImpactSentence, describe_causes, impact_of, worst_first
+from onethrone.checker.violations.impact import (
+    ImpactSentence,
+    attribute,
+    describe_causes,
+    headline_failures,
+    impact_of,
+    worst_first,
+)
 
 HEADLINE_WORDS_MAX = 16
 """Maximum number of words in a headline that has more than one sentence."""
@@ -224,6 +239,47 @@ def summarize(
         head = _with_dns_outages(head, valid, names)
     details = append_sentences(head, *(one for one in rest if one not in (longest, untestable.sentence))).details
     return append_sentences(head, *rest)._replace(details=details)
+
+
+def summarize_subjects(
+    valid: Valid,
+    results: Mapping[str, Result],
+    reasons: Sequence[Reason],
+    table: Table,
+    parts: Sequence[VerdictPart],
+    limits: Sequence[LimitResult],
+) -> Summary:
+    """Like `summarize`, for a run in which the cluster is only the environment. It leaves the cluster out."""
+    run, listed = table.run, list(results.values())
+    failures = [attribute(impact) for impact in impact_of(worst_first(listed), listed, run.words)]
+    warnings = impact_of((warning for result in listed for warning in result.warnings), listed, run.words)
+    accepted = impact_of((warning for result in listed for warning in result.accepted), listed, run.words)
+    own, named = [warning for warning in warnings if not warning.is_environment], headline_failures(failures)
+    if failures:
+        headline = f"FAILED: {'; '.join(failure.clause for failure in named)}"
+    elif valid == "unknown":
+        headline = _describe_inconclusive(reasons, results, run.words).removesuffix(".")
+    elif own:
+        named = [own.pop(0)]
+        headline = f"PASSED WITH WARNINGS: {named[0].clause}"
+    else:
+        headline = passed_headline(run.cluster_under_test, failovers.count(run, results), parts)
+        if warnings:
+            headline = f"PASSED WITH WARNINGS{headline.removeprefix('PASSED')}; only the cluster has warnings"
+    head = _extend_text(
+        Summary(f"{headline}.", headline, ""),
+        *(failure.brief for failure in failures if failure not in named),
+        *(impact.text.removeprefix(impact.brief).strip() for impact in named),
+        *dict.fromkeys(f"{impact.advice}." for impact in named if impact.advice),
+        _describe_warnings("Warnings", own),
+        _describe_warnings("Accepted warnings", [warning for warning in accepted if not warning.is_environment]),
+        *(
+            f"Limits of {subject}: {', '.join(limit.describe() for limit in limits if limit.subject == subject)}."
+            for subject in dict.fromkeys(limit.subject for limit in limits)
+        ),
+        *(part.describe(run.cluster_under_test) for part in parts),
+    )
+    return append_sentences(head, _describe_custom_guarantees(results), _describe_ineffective_faults(table))
 
 
 def _describe_warnings(label: str, warnings: Sequence[ImpactSentence]) -> str:

@@ -27,7 +27,6 @@ from dataclasses import replace
 from statistics import median
 from typing import Any, Final
 
-from onethrone.checker import catalog
 from onethrone.checker.analysis import failover_cost, run_stats, undeclared_roles
 from onethrone.checker.facts import replicas, values, writes
 from onethrone.checker.facts.fact import Proof
@@ -304,8 +303,6 @@ def _held(summary: GuaranteeSummary) -> str:
     """Returns the summary's clause for a run in which durability held, with the number of writes that faults tested."""
     stats = summary.result.stats
     values = plural(stats["acknowledged"], "acknowledged write")
-    if _has_other_writers(summary):
-        values += " by Onethrone's own clients"
     return f"none of {values} was lost ({stats['exposed_to_fault']:,} during or just before a fault)"
 
 
@@ -313,15 +310,7 @@ def _unharmed(summary: GuaranteeSummary) -> str:
     """Returns "No acknowledged write was lost." for a run that failed otherwise, or "" if that could be misleading."""
     if summary.is_violated("linearizable"):
         return ""
-    if _has_other_writers(summary):
-        return "The cluster lost none of the writes that Onethrone sent to it directly."
     return "No acknowledged write was lost."
-
-
-def _has_other_writers(summary: GuaranteeSummary) -> bool:
-    """Returns True if the run also checked the writes of the user's own programs, which `durability` does not cover."""
-    others = (one for one in map(catalog.find, summary.results) if one and not one.is_about_cluster)
-    return any(kind.code == ledger.LOST_WRITE for guarantee in others for kind in guarantee.violation_types)
 
 
 def _dirty_reads(summary: GuaranteeSummary) -> str:

@@ -98,6 +98,8 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     level: Level = "failure"
     is_promoted: bool = False
     """Whether this would be a warning, and is a failure only because of `--fail-on`."""
+    is_environment: bool = False
+    """Whether it is about the cluster, in a run that tests something else (`checker.conclusions.environment`)."""
     advice: str = ""
     """What the user can change to avoid it, as a sentence without a period, or "" if we do not know."""
     setting: str = ""
@@ -120,6 +122,24 @@ class SettingResult(msgspec.Struct, frozen=True):
     status: Literal["worked", "worked on some members", "did not work", "not tested"]
     reason: str
     """The evidence, or what the run lacked, as a sentence without a period."""
+
+
+LimitStatus = Literal["passed", "failed", "warning", "accepted", "inconclusive", "not tested"]
+
+
+class LimitResult(msgspec.Struct, frozen=True):
+    """How one of a run's subjects did against one of its limits, like a threshold in k6. The texts are for people."""
+
+    subject: str
+    name: str
+    status: LimitStatus
+    measured: str
+    limit: str
+    note: str = ""
+
+    def describe(self) -> str:
+        """Returns a phrase such as "downtime 3.0 s (limit 60 s, passed)"."""
+        return f"{self.name} {self.measured} (limit {self.limit}, {self.status})"
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -15,6 +15,7 @@ earlier violation.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 from operator import attrgetter
@@ -23,6 +24,7 @@ from typing import NamedTuple
 from onethrone.checker import catalog
 from onethrone.checker.facts import dns
 from onethrone.checker.history.custom import PREFIX
+from onethrone.checker.model.ledger import LOST_WRITE, OWN_CLIENTS
 from onethrone.checker.model.results import (
     DNS_FAULT,
     KNOWN_LIMIT,
@@ -37,6 +39,9 @@ from onethrone.checker.model.wording import Phrases, describe_cluster, name_serv
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.text.vocabulary import Vocabulary
 
+HEADLINE_FAILURES_MAX = 3
+
+_ORDINARY_START = re.compile(r"^(The|An?|No|Two|Lost|Writes|Clients|Your) ")
 _FAULT_SENTENCES = {
     REFUSED_DATA: "{} refused to run with the modified data.",
     NOT_REJOINED: "{} never rejoined.",
@@ -57,6 +62,16 @@ class ImpactSentence(NamedTuple):
     advice: str = ""
     """The `advice` of the worst of these findings."""
     guarantee: str = ""
+    is_environment: bool = False
+
+    def to_dict(self) -> dict[str, object]:
+        """Returns the fields for JSON output. Like a finding, it only has `is_environment` if that is set."""
+        return {key: value for key, value in self._asdict().items() if value or key != "is_environment"}
+
+    @property
+    def clause(self) -> str:
+        """`brief` for the middle of a sentence: without its period, and with an ordinary first word in lowercase."""
+        return _ORDINARY_START.sub(lambda word: word[0].lower(), self.brief.removesuffix("."))
 
     @property
     def brief(self) -> str:
@@ -66,13 +81,13 @@ class ImpactSentence(NamedTuple):
 
 
 def by_badness(findings: Iterable[ViolationRecord]) -> list[ViolationRecord]:
-    """Returns the findings worst first. A real violation comes before any warning that was promoted to a failure."""
+    """Returns the findings worst first. The environment's come last, and promoted warnings follow violations."""
 
     def badness(finding: ViolationRecord) -> tuple[float, ...]:
         kind = catalog.type_of(finding.guarantee, finding.code)
         extent = () if kind is None else kind.extent(finding)
         rank = catalog.impact_rank(finding.guarantee, finding.code)
-        return finding.is_promoted, *rank, *(-part for part in extent), finding.time
+        return finding.is_environment, finding.is_promoted, *rank, *(-part for part in extent), finding.time
 
     return sorted(findings, key=badness)
 
@@ -105,15 +120,31 @@ def impact_of(
     """
     by_name = {result.name: result for result in results}
     impact, number = [], first_number
-    for (guarantee, code), group in groupby(by_badness(findings), key=attrgetter("guarantee", "code")):
+    by_type = groupby(by_badness(findings), key=attrgetter("guarantee", "code", "is_environment"))
+    for (guarantee, code, is_environment), group in by_type:
         same = list(group)
         if code in _FAULT_SENTENCES:
             text = _FAULT_SENTENCES[code].format(name_servers(host for finding in same for host in finding.servers))
         else:
             text = _sentence(Phrases(same, by_name.get(guarantee) or Result(guarantee, False), words))
-        impact.append(ImpactSentence(text, code, number, len(same), same[0].advice, guarantee))
+        impact.append(ImpactSentence(text, code, number, len(same), same[0].advice, guarantee, is_environment))
         number += len(same)
     return impact
+
+
+def headline_failures(impact: Sequence[ImpactSentence]) -> list[ImpactSentence]:
+    """Returns the failures that the headline of a run with subjects names: theirs, or else the cluster's worst."""
+    return [one for one in impact if not one.is_environment][:HEADLINE_FAILURES_MAX] or list(impact[:1])
+
+
+def attribute(impact: ImpactSentence) -> ImpactSentence:
+    """Rewords a sentence about the environment so that it is not mistaken for one about a subject."""
+    if not impact.is_environment:
+        return impact
+    text = name_cluster(impact.text, impact.code, "The cluster", impact.guarantee)
+    if impact.code == LOST_WRITE:
+        text = re.sub(r"acknowledged \w+", rf"\g<0> of {OWN_CLIENTS}", text, count=1)
+    return impact._replace(text=text)
 
 
 def name_cluster(sentence: str, code: str, cluster: str, guarantee: str = "") -> str:

@@ -297,7 +297,7 @@ def _run_one(saver: _RunSaver, seed: int, options: _Options) -> int:
         result = {
             "valid": run.valid,
             "outcome": run.verdict.outcome,
-            "warnings": [warning._asdict() for warning in run.verdict.warning_impact],
+            "warnings": [warning.to_dict() for warning in run.verdict.warning_impact],
             "summary": run.verdict.summary,
             "seed": seed,
             "failovers": run.verdict.failovers,

@@ -20,6 +20,7 @@ template forgets to escape it.
     chart                       the data that the page's script draws
     outputs                     the HTML page, the bug report in Markdown, and the files for CI
     conclusion, figures         the verdict in the terminal, and the key figures on the page
+    limit_table                 the ticks and crosses for a run's subjects
     violations, list_picture    the rows for guarantees and findings, and the diagram for `linearizable`
     faults, fault_index         the faults, and what each of them hit
     election_text, host_roles   words for what a server did, and for its role

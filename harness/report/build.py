@@ -25,7 +25,7 @@ from onethrone.checker.history.custom import is_custom, note_text
 from onethrone.checker.loading import load_readable
 from onethrone.checker.model.results import ViolationRecord, span_of
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.violations.impact import ImpactSentence
+from onethrone.checker.violations.impact import ImpactSentence, attribute
 from onethrone.harness.report import list_picture
 from onethrone.harness.report.changes.table import ROWS_MAX, ChangeTable, most_important
 from onethrone.harness.report.chart.connectivity import connectivity, table_of
@@ -35,7 +35,6 @@ from onethrone.harness.report.chart.history_lines import TRUNCATION_MARK, Histor
 from onethrone.harness.report.chart.lanes import Lanes
 from onethrone.harness.report.chart.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.clients import ClientRequests
-from onethrone.harness.report.conclusion import with_subject
 from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.events.evidence import RunEvidence
@@ -55,6 +54,7 @@ from onethrone.harness.report.formatting import (
 )
 from onethrone.harness.report.host_roles import role_label
 from onethrone.harness.report.inconclusive import group_reasons
+from onethrone.harness.report.limit_table import remark
 from onethrone.harness.report.members import member_table
 from onethrone.harness.report.next_steps import is_shrunk, known_finding, next_steps
 from onethrone.harness.report.page_labels import PageLabels, legend_of, usual_labels
@@ -288,11 +288,16 @@ def _header(verdict: Verdict, *, is_outage_on_timeline: bool) -> HeaderView:
     return HeaderView(
         verdict=headline(verdict),
         reason_groups=group_reasons(verdict),
-        impact=_printable(verdict.impact, verdict),
-        warning_impact=_printable(verdict.warning_impact, verdict),
-        accepted_impact=_printable(verdict.accepted_impact, verdict),
+        headline_impact=_printable(verdict.headline_impact),
+        impact=_printable(verdict.impact),
+        warning_impact=_printable(one for one in verdict.warning_impact if not one.is_environment),
+        accepted_impact=_printable(one for one in verdict.accepted_impact if not one.is_environment),
+        subjects=[visible(subject) for subject in verdict.subjects],
+        limits=[(limit, remark(limit)) for limit in verdict.limits],
+        environment=visible(verdict.environment),
+        environment_warning=next((one.violation for one in verdict.warning_impact if one.is_environment), None),
         exceeded_limits=failover_cost.describe_exceeded_limits(verdict.violations),
-        unharmed=verdict.unharmed,
+        unharmed="" if verdict.subjects else verdict.unharmed,
         untestable=visible(Untestable(verdict.untestable.faults).sentence),
         figures=key_figures(verdict, is_outage_on_timeline=is_outage_on_timeline),
     )
@@ -300,8 +305,8 @@ def _header(verdict: Verdict, *, is_outage_on_timeline: bool) -> HeaderView:
 
 def _findings(run: _Run, verdict: Verdict, rows: list[ViolationRow], explanations: dict[str, str]) -> FindingsView:
     return FindingsView(
-        violated=by_impact(rows, verdict.impact, verdict),
-        warned=by_impact(rows, verdict.warning_impact, verdict),
+        violated=by_impact(rows, [*map(attribute, verdict.impact)], verdict),
+        warned=by_impact(rows, [*map(attribute, verdict.warning_impact)], verdict),
         violation_count=len(verdict.violations),
         warning_count=len(verdict.warnings),
         noted=noted_groups(verdict),
@@ -320,9 +325,11 @@ def _opening(
     for account in accounts:
         if account.explanation and not verdict.violations:
             return account.explanation
-    if rows:
+    if verdict.main_finding:
         return rows[0].explanation
     outage = next((account.outage for account in accounts if account.outage), None)
+    if outage and verdict.subjects and not outage.service:
+        return NO_EXPLANATION
     return explain_violation(evidence, outage) if outage else NO_EXPLANATION
 
 
@@ -356,12 +363,9 @@ def _noted_on_page(groups: Iterable[NotedGroup]) -> list[ViolationRecord]:
     return findings
 
 
-def _printable(sentences: Iterable[ImpactSentence], verdict: Verdict) -> list[ImpactSentence]:
-    """Returns the impact sentences with their control characters escaped.
-
-    If the run tests more than the cluster, sentences about the cluster also get its name.
-    """
-    named = (with_subject(impact, verdict) for impact in sentences)
+def _printable(sentences: Iterable[ImpactSentence]) -> list[ImpactSentence]:
+    """Returns the impact sentences with their control characters escaped."""
+    named = map(attribute, sentences)
     return [impact._replace(text=visible(impact.text), advice=visible(impact.advice)) for impact in named]
 
 

@@ -11,6 +11,7 @@
 A run with warnings is about its worst warning, and has a row for each type of warning, with its code. A passing run
 also shows its longest outage, and an inconclusive run its first reason. "Not tested" names only the most
 important gap. Plug-ins add their own rows (`harness.report.wording`).
+A run with subjects starts with their table of limits, and has only the row "Cluster" about the cluster.
 `Verdict.summary`, the report and `--json` have the rest.
 """
 
@@ -29,14 +30,15 @@ from onethrone.checker.model.ledger import LOST_WRITE, OWN_CLIENTS, WriteCounts
 from onethrone.checker.model.results import NOT_TESTED, format_duration
 from onethrone.checker.model.schema import OUT_OF_TIME
 from onethrone.checker.model.wording import describe_cluster
-from onethrone.checker.text.plural import plural
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations import dns_outages
 from onethrone.checker.violations.impact import ImpactSentence, name_cluster
 from onethrone.harness.report.formatting import truncate
 from onethrone.harness.report.inconclusive import group_reasons
+from onethrone.harness.report.limit_table import limit_rows
 from onethrone.harness.report.next_steps import Briefing, error_advice, has_given_schedule, make_briefing
-from onethrone.harness.report.wording import wordings_of
+from onethrone.harness.report.wording import main_wordings
 from onethrone.harness.results.best_effort import report_in, warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.util.terminal.printing import colored, with_rows
@@ -86,7 +88,9 @@ def conclusion(
         other_faults = "faults outside the given schedule"
     headline = _headline(verdict).removesuffix(".")
     tested, cluster = ", ".join(_tested(verdict)), describe_cluster(verdict.cluster_under_test)
-    if cluster not in headline:
+    if verdict.subjects:
+        tested = f"{join_with_and(verdict.subjects)} on {cluster}, with {tested}"
+    elif cluster not in headline:
         tested = f"{cluster} with {tested}"
     if briefing.step and not next_command:
         next_command = briefing.step.command
@@ -99,10 +103,11 @@ def conclusion(
         "Violated": _violated(verdict),
         "Limit": failover_cost.describe_exceeded_limits(verdict.violations),
         "Warning": _describe_warnings(verdict),
-        "Accepted": [_with_code(accepted, verdict) for accepted in verdict.accepted_impact],
+        "Accepted": [_with_code(one, verdict) for one in verdict.accepted_impact if not one.is_environment],
         **_advice_row(verdict),
         "Outage": _outage(verdict),
         "Worst gap": verdict.worst_gap_text,
+        "Cluster": verdict.environment,
         "Tested": tested,
         "Stopped": _early_stop(verdict),
         "Not tested": _untested(verdict) or other_faults,
@@ -110,14 +115,14 @@ def conclusion(
         "Next": advice or next_command,
     }
     headline = colored(headline, "unknown" if verdict.outcome == "warnings" else verdict.valid)
-    ending = with_rows(headline, _with_plugin_rows(rows, verdict))
+    ending = with_rows(headline, [*limit_rows(verdict.limits), *_with_plugin_rows(rows, verdict)])
     explanation = [briefing.explanation, briefing.finding] if with_explanation else []
     return "\n\n".join(filter(None, [*explanation, ending]))
 
 
 def _with_plugin_rows(rows: Mapping[str, Sequence[str]], verdict: Verdict) -> list[tuple[str, Sequence[str]]]:
     """Returns the core's rows, with each plug-in's row before the one that it names, or else before "Tested"."""
-    added = [row for wording in wordings_of(verdict) for row in wording.rows]
+    added = [row for wording in main_wordings(verdict) for row in wording.rows]
     merged: list[tuple[str, Sequence[str]]] = []
     for label, lines in rows.items():
         merged += [(row.label, row.lines) for row in added if label == (row.before if row.before in rows else "Tested")]
@@ -139,16 +144,13 @@ def _headline(verdict: Verdict) -> str:
     """Returns the first line of the conclusion, such as "FAILED: pysyncobj lost 35 of 164 acknowledged writes"."""
     if verdict.valid == "unknown":
         return f"INCONCLUSIVE: {_lowercase_opening(group_reasons(verdict)[0].title, verdict)}"
+    if verdict.subjects:
+        return verdict.headline
     if verdict.outcome == "passed":
         return summary.passed_headline(verdict.cluster_under_test, verdict.failovers or 0, verdict.plugin_parts)
-    word, worst = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED", _main_impact(verdict)[0]
+    word, worst = "PASSED WITH WARNINGS" if verdict.valid is True else "FAILED", verdict.headline_impact[0]
     sentence = name_cluster(worst.brief, worst.code, verdict.cluster_under_test, worst.guarantee)
     return f"{word}: {_lowercase_opening(sentence, verdict)}"
-
-
-def _main_impact(verdict: Verdict) -> list[ImpactSentence]:
-    """Returns the sentences that the headline is taken from: the violations, or a passing run's warnings."""
-    return verdict.warning_impact if verdict.valid is True else verdict.impact
 
 
 def _lowercase_opening(sentence: str, verdict: Verdict) -> str:
@@ -173,8 +175,8 @@ def _describe_warnings(verdict: Verdict) -> list[str]:
 
     If the headline already states the first warning, that line says how to use `--fail-on` and `--accept` instead.
     """
-    lines = [_with_code(warning, verdict) for warning in verdict.warning_impact]
-    if verdict.outcome == "warnings":
+    lines = [_with_code(warning, verdict) for warning in verdict.warning_impact if not warning.is_environment]
+    if lines and verdict.outcome == "warnings":
         code = verdict.warning_impact[0].code
         lines[0] = f"{code}: add --fail-on {code} to fail such runs, or --accept {code} if this is expected"
     return lines
@@ -182,23 +184,13 @@ def _describe_warnings(verdict: Verdict) -> list[str]:
 
 def _with_code(impact: ImpactSentence, verdict: Verdict) -> str:
     """Returns a warning's code and its first sentence, such as "lost-write: lost 3 of 90 acknowledged writes"."""
-    return f"{impact.code}: {_lowercase_opening(with_subject(impact, verdict).brief, verdict).removesuffix('.')}"
+    return f"{impact.code}: {_lowercase_opening(impact.brief, verdict).removesuffix('.')}"
 
 
-def with_subject(impact: ImpactSentence, verdict: Verdict) -> ImpactSentence:
-    """Returns the sentence with the cluster's name in it, so that it is not mistaken for one about another subject.
-
-    It stays unchanged if it is not about the cluster, or if the run has no other subject.
-    """
-    if verdict.is_about_cluster:
-        return impact
-    return impact._replace(text=name_cluster(impact.text, impact.code, verdict.cluster_under_test, impact.guarantee))
-
-
-def _advice_row(verdict: Verdict) -> dict[str, str]:
-    """Returns the row with the advice on the finding in the headline, or {} if there is none."""
-    advice = next((impact.advice for impact in _main_impact(verdict)), "")
-    return {"Advice": f"{advice}."} if advice else {}
+def _advice_row(verdict: Verdict) -> dict[str, list[str]]:
+    """Returns the row with the advice on the findings in the headline, or {} if there is none."""
+    advice = dict.fromkeys(f"{impact.advice}." for impact in verdict.headline_impact if impact.advice)
+    return {"Advice": list(advice)} if advice else {}
 
 
 def _reason_row(verdict: Verdict) -> dict[str, str]:
@@ -219,11 +211,17 @@ def _reason_row(verdict: Verdict) -> dict[str, str]:
 
 def _further_impact(verdict: Verdict) -> Iterator[str]:
     """Yields sentences (possibly empty) on the impact that neither the headline nor the warnings cover."""
-    yield from (impact.text.removeprefix(impact.brief).strip() for impact in _main_impact(verdict)[:1])
+    yield from (impact.text.removeprefix(impact.brief).strip() for impact in verdict.headline_impact)
+    if verdict.subjects:
+        yield from (
+            impact.text for impact in verdict.impact[len(verdict.headline_impact) :] if not impact.is_environment
+        )
+        yield verdict.fault_impact_text
+        return
     losses = [impact for impact in verdict.impact[LISTED_MAX:] if impact.code == LOST_WRITE]
-    yield from (with_subject(impact, verdict).text for impact in (*verdict.impact[1:LISTED_MAX], *losses))
+    yield from (impact.text for impact in (*verdict.impact[1:LISTED_MAX], *losses))
     yield from _slow_boots(verdict)
-    for wording in wordings_of(verdict):
+    for wording in main_wordings(verdict):
         yield from wording.further_impact
     yield verdict.fault_impact_text
     yield dns_outages.describe(verdict.dns_outages)
@@ -251,8 +249,8 @@ def _early_stop(verdict: Verdict) -> str:
 
 
 def _outage(verdict: Verdict) -> str:
-    """Describes the cluster's longest outages. Returns "" if none was measured, or the run did not pass."""
-    if verdict.valid is not True:
+    """Describes the cluster's longest outages. Returns "" if none was measured, or the cluster did not pass."""
+    if verdict.valid is not True or verdict.subjects:
         return ""
     longest, leader = verdict.longest, verdict.leader_title
     times_s = {f"without a {leader}": longest.leaderless_s, "without a successful write": longest.without_write_s}
@@ -277,15 +275,14 @@ def _tested(verdict: Verdict) -> Iterator[str]:
         yield f"{plural(primary_changes, 'change')} of {verdict.words.leader} ({checked})"
     elif verdict.failovers and verdict.outcome != "passed":  # The headline of a plain pass has that number.
         yield plural(verdict.failovers, "failover")
-    for wording in wordings_of(verdict):
+    for wording in main_wordings(verdict):
         yield from wording.tested
     if changes := verdict.counts.get("changes", {}).get("decided"):
         yield plural(changes, "membership change")
-    if writes := own_writes(verdict):
-        sender = "" if verdict.is_about_cluster else " by Onethrone's own clients"
+    if not verdict.subjects and (writes := own_writes(verdict)):
         unverified = f", {writes.unverified:,} not verified" if writes.unverified else ""
         kept = f" (none lost{unverified})" if kept_all_writes(verdict) else ""
-        yield f"{plural(writes.acknowledged, 'write')}{sender}{kept}"
+        yield f"{plural(writes.acknowledged, 'write')}{kept}"
     if verdict.speedup > 1:
         yield f"timeouts shortened {verdict.speedup:g}x"
 
@@ -320,9 +317,12 @@ def _untested(verdict: Verdict) -> str | None:
 
     Faults that cannot apply to the system appear only in the HTML report, and so do such scenarios for the cluster.
     """
+    if verdict.subjects:  # the gaps in testing the cluster do not matter here, so there is room for all others
+        gaps = sorted(gap for wording in main_wordings(verdict) for gap in wording.untested)
+        return "; ".join([*_untested_failover(verdict), *(phrase for _, phrase in gaps)])
     own = {10: _untested_failover, 20: _untested_main_guarantees, 30: _untested_guarantees, 40: _untested_scenarios}
     ranked = [(rank, phrase) for rank, phrases in own.items() for phrase in phrases(verdict)]
-    for wording in wordings_of(verdict):
+    for wording in main_wordings(verdict):
         ranked += wording.untested
     return min(ranked, key=itemgetter(0))[1] if ranked else None
 

@@ -19,7 +19,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import by_badness
 from onethrone.harness.report.conclusion import kept_all_writes, own_writes
 from onethrone.harness.report.violations import harm_of, is_missed_deadline, length_s, noun_of
-from onethrone.harness.report.wording import KeyFigure, wordings_of
+from onethrone.harness.report.wording import KeyFigure, main_wordings
 
 
 def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list[KeyFigure]:
@@ -28,16 +28,16 @@ def key_figures(verdict: Verdict, *, is_outage_on_timeline: bool = True) -> list
     `is_outage_on_timeline` is False if the longest outage was in a group other than the one that the page opens with.
     """
     proven = proven_findings(verdict)
-    figures: list[tuple[int, KeyFigure | None]] = [
-        *((10, figure) for figure in _lost_writes(verdict, proven)),
-        (20, _two_leaders(verdict, proven)),
-        (30, _without_leader(verdict, is_outage_on_timeline)),
-        # The figure for another subject's outage has the cluster's share in its note.
-        (30, _without_write(verdict) if verdict.is_about_cluster else None),
-        (30, _routed_outage(verdict)),
-        (40, _failovers(verdict)),
-    ]
-    for wording in wordings_of(verdict):
+    figures: list[tuple[int, KeyFigure | None]] = [(40, _failovers(verdict))]
+    if not verdict.subjects:
+        figures += [
+            *((10, figure) for figure in _lost_writes(verdict, proven)),
+            (20, _two_leaders(verdict, proven)),
+            (30, _without_leader(verdict, is_outage_on_timeline)),
+            (30, _without_write(verdict)),
+            (30, _routed_outage(verdict)),
+        ]
+    for wording in main_wordings(verdict):
         figures += wording.figures
     return [figure for _, figure in sorted(figures, key=itemgetter(0)) if figure is not None]
 
@@ -47,12 +47,7 @@ def proven_findings(verdict: Verdict) -> list[ViolationRecord]:
     return [*verdict.findings, *by_badness(one for one in verdict.noted if one.level != "unproven")]
 
 
-def other_writers(verdict: Verdict) -> list[ledger.WriteCounts]:
-    """Returns the ledger's totals for each fully verified writer other than Onethrone's own clients."""
-    return [counts for counts in verdict.writes if counts.writer != ledger.OWN_CLIENTS and not counts.unverified]
-
-
-def loss_figure(
+def _loss_figure(
     verdict: Verdict, counts: ledger.WriteCounts, findings: Sequence[ViolationRecord], label: str
 ) -> KeyFigure:
     """Returns a figure such as "3 of 90" for one writer. It has a `level` only if one of the `findings` is its loss."""
@@ -65,17 +60,15 @@ def loss_figure(
 
 
 def _lost_writes(verdict: Verdict, findings: list[ViolationRecord]) -> Iterator[KeyFigure]:
-    """Yields the writes that Onethrone's own clients lost. A figure of 0 is shown only if nobody else wrote."""
+    """Yields the writes that Onethrone's own clients lost."""
     for counts in verdict.writes:
         if counts.writer != ledger.OWN_CLIENTS:
             continue
         label = f"acknowledged {counts.noun}s lost"
-        if not verdict.is_about_cluster:
-            label = f"{counts.noun}s by {counts.writer} were lost"
-        figure = loss_figure(verdict, counts, findings, label)
+        figure = _loss_figure(verdict, counts, findings, label)
         if figure.level:
             yield figure
-        elif counts is own_writes(verdict) and not other_writers(verdict) and kept_all_writes(verdict):
+        elif counts is own_writes(verdict) and kept_all_writes(verdict):
             yield figure._replace(link="clients")
 
 

@@ -94,6 +94,10 @@ EXPLANATIONS = {
         "Capture the epoch in the `leads` pattern, or poll a status that includes it.",
     ),
     "not-reported": ("The system did not report the data needed to check a guarantee.", _PATTERNS),
+    "cluster-unavailable": (
+        "The cluster did not fail over or recover in time, so nothing that uses it can pass.",
+        "Test the cluster by itself, and fix its failover first.",
+    ),
     "no-recovery": ("The run did not show that the cluster recovers.", _LONGER),
     "not-tested": ("The run did not test every guarantee.", _LONGER),
     "cause-unknown": (

@@ -48,6 +48,8 @@ _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
 
 def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     """Returns the known bug from docs/findings.md that the run resembles, or None."""
+    if verdict.subjects:  # those are bugs of clusters
+        return None
     return next(filter(None, (advisor.known_finding(verdict, timeline) for advisor in advisors_for(verdict))), None)
 
 
@@ -80,7 +82,7 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     again = rerun_command(path, str(failure or ""), verdict.policy_options)
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check the history again", again)]
-    is_harmful = verdict.outcome in ("failed", "warnings")
+    is_harmful = verdict.valid != "unknown" and verdict.main_finding is not None
     if is_harmful and depends_on_test_ops(path, verdict.findings[0]):
         return [
             NextStep.of("Check the history again (only your test can reproduce this run)", "check", str(folder)),
@@ -159,7 +161,7 @@ def _after_finding(
 
     `name` is how the commands refer to the run. Only a failure is worth trying on other releases.
     """
-    option = _release_option(verdict, timeline) if verdict.violations else None
+    option = _release_option(verdict, timeline) if verdict.violations and not verdict.subjects else None
     if option and (fix := release_with_fix(verdict, timeline)):
         release = (option.flag, option.prefix + fix)
         yield NextStep.of(TRY_FIX, "run", "--schedule", str(name), *release, *verdict.policy_options)
@@ -265,7 +267,7 @@ def make_briefing(path: Path, verdict: Verdict) -> Briefing:
 
     Reads the whole history only if the run has violations or warnings. Raises HistoryError if it cannot.
     """
-    if not verdict.findings:
+    if verdict.main_finding is None:
         return Briefing(step=next_steps(path, verdict, Timeline.of(()))[0])
     record = RunEvidence.of(read(path), verdict.findings, is_shrunk(path))
     finding, step = known_finding(verdict, record.timeline), next_steps(path, verdict, record.timeline)[0]

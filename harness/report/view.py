@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, TypedDict
 
 from onethrone.checker.model.election_kinds import ElectionKind
+from onethrone.checker.model.results import LimitResult
 from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.checker.violations.impact import ImpactSentence
 from onethrone.harness.report.advisors import KnownFinding
@@ -51,9 +52,16 @@ class HeaderView:
 
     verdict: Row
     reason_groups: list[ReasonGroup]
+    headline_impact: list[ImpactSentence]
     impact: list[ImpactSentence]
     warning_impact: list[ImpactSentence]
     accepted_impact: list[ImpactSentence]
+    subjects: list[str]
+    limits: list[tuple[LimitResult, str]]
+    """Each limit of the `subjects`, with its remark."""
+    environment: str
+    environment_warning: int | None
+    """The number of the worst warning about the environment."""
     exceeded_limits: Sequence[str]
     unharmed: str
     untestable: str

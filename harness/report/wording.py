@@ -97,6 +97,8 @@ class VerdictWording:
             20 for the main guarantees and lost writes, 30 for other guarantees, and 40 for scenarios.
         figures: (rank, figure) for the top of the report. The core has 10 for lost writes, 20 for split brain, 30 for
             outages, and 40 for the failovers.
+        is_about_cluster: Whether its rows, phrases and figures are details of the cluster. They are left out if the
+            verdict has other subjects.
         release_option: Returns how to repeat the run with another release, or None if that is impossible.
         narrative: Returns what to say about a run's folder or history instead of the usual conclusion, or None.
     """
@@ -107,6 +109,7 @@ class VerdictWording:
     tested: Sequence[str] = ()
     untested: Sequence[tuple[int, str]] = ()
     figures: Sequence[tuple[int, KeyFigure]] = ()
+    is_about_cluster: bool = False
     # These two are functions because they need the history, which most callers have not read.
     release_option: Callable[[Timeline, ReleaseOption | None], ReleaseOption | None] = lambda timeline, usual: usual
     narrative: Callable[[Path], Narrative | None] = lambda path: None
@@ -127,6 +130,11 @@ _REPORT: ExtensionPoint[_HasWording] = ExtensionPoint("report")
 def wordings_of(verdict: Verdict) -> list[VerdictWording]:
     """Returns what each plug-in that a run used says about its verdict."""
     return [one.wording()(verdict) for one in _REPORT.of(verdict.plugins) if one.wording]
+
+
+def main_wordings(verdict: Verdict) -> list[VerdictWording]:
+    """Returns `wordings_of` without those about the cluster, if that is only the run's environment."""
+    return [wording for wording in wordings_of(verdict) if not (verdict.subjects and wording.is_about_cluster)]
 
 
 def narrative_of(path: Path, verdict: Verdict) -> Narrative | None:

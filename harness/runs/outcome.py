@@ -99,7 +99,7 @@ class RunOutcome:
             "report": report_in(self.folder.path),
             "violations": len(self.verdict.violations),
             "outcome": self.verdict.outcome,
-            "warnings": [warning._asdict() for warning in self.verdict.warning_impact],
+            "warnings": [warning.to_dict() for warning in self.verdict.warning_impact],
             "counts": self.verdict.counts,
             "snapshots": self.verdict.snapshots,
             "low_thresholds": self.verdict.low_thresholds,

@@ -257,6 +257,9 @@ class Clusters:
                 verdict.fault_impact_text,
             )
             held = " ".join(filter(None, ["No guarantee was violated.", *facts]))
+            if verdict.subjects:
+                measured = " ".join(part.describe(verdict.cluster_under_test) for part in verdict.plugin_parts)
+                held = run.summary if run.valid is True else f"No guarantee was violated. {measured}".strip()
             state.verdict = run.summary if run.valid is False or run.uncertainties or run.verdict.warnings else held
             use.violated = run.valid is False
             _report_warnings(use, run)

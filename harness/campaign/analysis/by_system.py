@@ -172,7 +172,7 @@ class SystemWarning(NamedTuple):
 def warning_rank(warning: SystemWarning) -> tuple[object, ...]:
     """Returns a sort key that puts the worst warning first."""
     rank = catalog.impact_rank(catalog.guarantee_of(warning.code, [warning.counted.guarantee]) or "", warning.code)
-    return rank, warning.rate.speedup, [-part for part in warning.counted.extent]
+    return warning.counted.is_environment, rank, warning.rate.speedup, [-part for part in warning.counted.extent]
 
 
 class SystemResult(NamedTuple):

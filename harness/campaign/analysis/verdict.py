@@ -35,6 +35,7 @@ from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
 from onethrone.harness.campaign.analysis.reruns import describe_possible_violations
 from onethrone.harness.campaign.analysis.run_list import RunList
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
+from onethrone.harness.campaign.jobs.downtime import DowntimeTotals
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.util.process import exit_codes
 
@@ -256,6 +257,7 @@ def _summary(
     failed = list(_describe_failed_systems(systems, failures))
     untested = _join_systems(list(dict.fromkeys(system.name for system in systems if system.lacks_failover)))
     warnings = _worst_first(systems)
+    downtimes = _describe_subjects(systems)
     promoted_codes = {code for system in systems for code in system.counts.promoted}
     promoted = [warning for warning in warnings if warning.code in promoted_codes]
     details = {
@@ -277,6 +279,11 @@ def _summary(
     elif inconclusive:
         more = f" (and {quantity(len(inconclusive) - 1, 'more reason')})" if len(inconclusive) > 1 else ""
         headline = f"INCONCLUSIVE: {inconclusive[0]}{more}."
+    elif downtimes and all(warning.counted.is_environment for warning in warnings):
+        headline = f"PASSED: {downtimes}."
+        if warnings:
+            headline = f"PASSED WITH WARNINGS: {downtimes}; only the cluster has warnings."
+        details["untested"] = untested and f"No failover was tested for {untested}."
     elif warnings:
         headline = f"PASSED WITH WARNINGS: {_describe_worst(warnings[0])}"
         details["untested"] = untested and f"No failover was tested for {untested}."
@@ -291,6 +298,15 @@ def _summary(
     return headline, summary
 
 
+def _describe_subjects(systems: Iterable[SystemResult]) -> str:
+    """Describes the downtime and the writes of what the runs tested on their clusters, or returns "" if nothing."""
+    totals: dict[str, DowntimeTotals] = {}
+    for system in systems:
+        for name, own in system.counts.downtimes.items():
+            totals[name] = totals.get(name, DowntimeTotals()) + own
+    return ". ".join(total.describe(name) for name, total in totals.items())
+
+
 def _worst_first(systems: Iterable[SystemResult]) -> tuple[SystemWarning, ...]:
     """Returns the systems' warnings, the worst first, leaving out the systems that failed as the plan expected."""
     warnings = (warning for system in systems if system.word != "expected" for warning in system.warnings)
@@ -300,7 +316,7 @@ def _worst_first(systems: Iterable[SystemResult]) -> tuple[SystemWarning, ...]:
 def _describe_worst(warning: SystemWarning) -> str:
     """Describes the worst warning for the headline, such as "etcd lost 3 of 90 acknowledged writes (...)."."""
     sentence = warning.worst
-    if warning.counted.worst:
+    if warning.counted.worst and not warning.counted.is_environment:
         sentence = name_cluster(sentence, warning.code, warning.name, warning.counted.guarantee)
     if sentence.split()[0].istitle() and not sentence.startswith(warning.name):  # not a name such as n1
         sentence = _lower(sentence)

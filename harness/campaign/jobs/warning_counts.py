@@ -13,7 +13,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.model.ledger import LOST_WRITE
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.violations.impact import name_cluster
+from onethrone.checker.violations.impact import attribute, name_cluster
 from onethrone.harness.campaign.journal import Amount, RunsOfJob
 
 
@@ -35,14 +35,18 @@ class WarningCount(msgspec.Struct, frozen=True, omit_defaults=True):
     """The `ViolationRecord.causes` of all these warnings."""
     guarantee: str = ""
     """The guarantee that `worst` begins with."""
+    is_environment: bool = False
+    """Whether these warnings are only about the cluster, in runs that test something else."""
 
     def __add__(self, other: WarningCount) -> WarningCount:
-        worse = max(self, other, key=lambda count: (bool(count.worst), count.extent))
+        worse = max([self, other], key=lambda count: (bool(count.worst), not count.is_environment, count.extent))
+        # The writes of a subject and those of our own clients must not add up to one number.
+        alike = [count for count in (self, other) if count.is_environment == worse.is_environment]
         return msgspec.structs.replace(
             worse,
-            runs=self.runs + other.runs,
-            lost=self.lost + other.lost,
-            acknowledged=self.acknowledged + other.acknowledged,
+            runs=sum(count.runs for count in alike),
+            lost=sum(count.lost for count in alike),
+            acknowledged=sum(count.acknowledged for count in alike),
             causes=tuple(sorted({*self.causes, *other.causes})),
         )
 
@@ -54,18 +58,21 @@ def of_run(verdict: Verdict, folder: str) -> dict[str, WarningCount]:
 
 def _of_code(verdict: Verdict, code: str, folder: str) -> WarningCount:
     """Sums up one run's warnings with this code, which may belong to several guarantees."""
-    warnings = [warning for warning in verdict.warnings if warning.code == code]
     first, *others = (impact for impact in verdict.warning_impact if impact.code == code)
+    others = [other for other in others if other.is_environment == first.is_environment]
+    with_code = [warning for warning in verdict.warnings if warning.code == code]
+    warnings = [warning for warning in with_code if warning.is_environment == first.is_environment]
     sentences = [name_cluster(other.brief, code, verdict.cluster_under_test, other.guarantee) for other in others]
     violation_type = catalog.type_of(first.guarantee, code)
     writes = list(filter(None, map(verdict.writes_of, warnings))) if code == LOST_WRITE else []
     return WarningCount(
         runs=1,
-        worst=" ".join([first.brief, *sentences]),
+        worst=" ".join([attribute(first).brief, *sentences]),
         folder=folder,
         extent=tuple(map(float, violation_type.extent(warnings[0]))) if violation_type else (),
         lost=sum(counts.lost for counts in writes),
         acknowledged=sum(counts.acknowledged for counts in writes),
-        causes=tuple(sorted({cause for warning in warnings for cause in warning.causes})),
+        causes=tuple(sorted({cause for warning in with_code for cause in warning.causes})),
         guarantee=first.guarantee,
+        is_environment=first.is_environment,
     )

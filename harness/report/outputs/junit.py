@@ -5,7 +5,7 @@
 A run has one test case for its verdict, which passes only if the run passed and Onethrone finished. Each guarantee has
 a test case too. A violated guarantee is a `failure`, and an inconclusive one is an `error`. A guarantee that was not
 tested, is not enforced, or has a warning is `skipped`. A data fault's impact goes into its guarantee's output.
-Each type of warning adds a skipped test case, such as "warning: lost-write".
+Each type of warning adds a skipped test case, such as "warning: lost-write". Each of `Verdict.limits` has a case too.
 
 Names do not depend on the seed, because CI compares the test cases of two pipelines by name. The text of a result
 repeats its message, because GitLab shows only the text.
@@ -19,10 +19,9 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 from onethrone.checker import catalog
-from onethrone.checker.model.results import Result, Valid, ViolationRecord
+from onethrone.checker.model.results import LimitResult, Result, Valid, ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.checker.violations.impact import describe_causes, worst_first
-from onethrone.harness.report.conclusion import with_subject
+from onethrone.checker.violations.impact import attribute, describe_causes, worst_first
 from onethrone.harness.report.next_steps import make_briefing
 from onethrone.harness.report.outputs.markdown import status_of
 from onethrone.harness.report.wording import narrative_of
@@ -53,6 +52,8 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
         *_pointers(path, verdict),
     ]
     _add_verdict(case, verdict.valid, failure, "\n".join(filter(None, lines)))
+    for limit in verdict.limits:
+        _add_limit(add_case(suite, f"{limit.subject}: {limit.name}", name, 0.0), limit)
     for result in verdict.results:
         _add_guarantee(case := add_case(suite, result.name, name, 0.0), result)
         _add_fault_impact(case, [impact for impact in verdict.fault_impact if impact.guarantee == result.name])
@@ -61,7 +62,7 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
         same = [warning for warning in verdict.warnings if warning.code == code]
         lines = [f"At {warning.time / 1e9:.3f} s: {warning.message}" for warning in same[:VIOLATIONS_SHOWN]]
         hint = f"Add --fail-on {code} to fail such runs, or --accept {code} if this is expected."
-        text = " ".join(with_subject(impact, verdict).text for impact in impacts)
+        text = " ".join(attribute(impact).text for impact in impacts)
         add_warning(suite, code, name, text, "\n".join(filter(None, [*lines, impacts[0].advice, hint])))
     return document(suites)
 
@@ -109,6 +110,13 @@ def _pointers(path: Path, verdict: Verdict) -> list[str]:
     """Returns two lines: the path of the HTML report ("" if there is none), and the command to repeat the run."""
     report, again = report_path(path), rerun_command(resolve(path), options=verdict.policy_options)
     return [f"report: {report}" if report.is_file() else "", f"rerun: {again}"]
+
+
+def _add_limit(case: ET.Element, limit: LimitResult) -> None:
+    """Marks the test case for a subject's limit as a failure or as skipped, unless the subject met the limit."""
+    if limit.status != "passed":
+        tag = "failure" if limit.status == "failed" else "skipped"
+        add_result(case, tag, limit.describe(), f"{limit.describe()}\n{limit.note}".strip(), "limit")
 
 
 def _add_guarantee(case: ET.Element, result: Result) -> None:
@@ -167,8 +175,8 @@ def document(suites: ET.Element) -> bytes:
     for element in (*suites, suites):
         cases = list(element.iter("testcase"))
         element.set("tests", str(len(cases)))
-        for attribute, tag in (("failures", "failure"), ("errors", "error"), ("skipped", "skipped")):
-            element.set(attribute, str(sum(case.find(tag) is not None for case in cases)))
+        for total, tag in (("failures", "failure"), ("errors", "error"), ("skipped", "skipped")):
+            element.set(total, str(sum(case.find(tag) is not None for case in cases)))
         element.set("time", f"{sum(float(case.get('time', '0')) for case in cases):.3f}")
     ET.indent(suites)
     content: bytes = ET.tostring(suites, encoding="utf-8", xml_declaration=True)

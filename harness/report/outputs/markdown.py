@@ -20,6 +20,7 @@ from onethrone.checker.history import read
 from onethrone.checker.model.results import Result
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
+from onethrone.checker.violations.impact import attribute
 from onethrone.harness.report.build import build
 from onethrone.harness.report.explanation import Explanation
 from onethrone.harness.report.formatting import duration, timestamp, truncate, visible
@@ -139,7 +140,7 @@ def _status(result: Result) -> str:
 
 def _headline(system: str, verdict: Verdict, view: RunView) -> Iterator[str]:
     """Yields the report's title and its opening paragraphs, some of which may be empty."""
-    impact = [impact.text for impact in verdict.impact]
+    impact = [attribute(impact).text for impact in verdict.impact]
     subject = f"{system}: " if system else ""
     if impact:
         yield f"## {text(subject + impact[0])}"
@@ -147,14 +148,15 @@ def _headline(system: str, verdict: Verdict, view: RunView) -> Iterator[str]:
     elif reason_groups := view.header.reason_groups:
         yield f"## {text(f'{subject}INCONCLUSIVE: {reason_groups[0].title}')}"
         yield "\n".join(f"- {text(message)}" for group in reason_groups for message in group.messages)
-    elif warnings := verdict.warning_impact:
+    elif warnings := [warning for warning in verdict.warning_impact if not warning.is_environment]:
         yield f"## {text(f'{subject}PASSED WITH WARNINGS: {warnings[0].brief}')}"
         yield text(" ".join([*(warning.brief for warning in warnings[1:]), verdict.details]))
     else:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
         yield text(verdict.details)
     yield "" if verdict.valid is True else text(verdict.caveats)
-    yield from map(text, (verdict.longest.sentence, Untestable(verdict.untestable.faults).sentence))
+    cluster = f"Cluster: {verdict.environment}." if verdict.subjects else verdict.longest.sentence
+    yield from map(text, (cluster, Untestable(verdict.untestable.faults).sentence))
 
 
 def _explanation(explanation: Explanation) -> Iterator[str]:

@@ -1,0 +1,117 @@
+"""Keeps the verdict about what the user asked us to test (docs/warnings.md, "When the cluster is not under test").
+
+A plug-in can give a run *subjects*: programs that use the cluster (`Checks.subjects`). The cluster and Onethrone's own
+clients are then only their *environment*:
+
+1.  A finding that names no `service` is about the environment, and is a warning at most. It still fails the run if the
+    user asked for that, with `--fail-on` or with a limit or a deadline for the cluster.
+2.  Uncertainty about a guarantee of the cluster does not count, with the same exception.
+3.  A subject cannot pass on a cluster that did not fail over or recover. Such a run is inconclusive.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from onethrone.checker import catalog
+from onethrone.checker.interface import Guarantee
+from onethrone.checker.model.ledger import LOST_WRITE, OWN_CLIENTS
+from onethrone.checker.model.results import NOT_TESTED, Reason, Result, format_duration
+from onethrone.checker.model.schema import LIMITS, RunOp
+from onethrone.checker.text.plural import join_with_and
+from onethrone.checker.violations.impact import ImpactSentence, to_list
+
+UNAVAILABLE: Final = "cluster-unavailable"
+"""The code of the reason for a cluster that stayed unavailable past its deadline."""
+DESCRIBED_MAX: Final = 3
+"""The line about the cluster describes this many warnings, and only has the codes of the others."""
+
+_OUTAGES: Final = ("no-leader", "gray-outage", "not-serving")
+_ALWAYS_COUNTED: Final = (UNAVAILABLE, "no-recovery", "own-error", "disturbed")
+
+
+def set_aside(result: Result, guarantee: Guarantee, run: RunOp) -> None:
+    """Changes one result of a run with subjects in place, so that the environment does not decide the verdict."""
+    for finding in (*result.violations, *result.warnings, *result.noted):
+        finding.is_environment = not finding.service
+    if _has_stated_limit(guarantee, run):
+        return
+    outages = list(_outage_reasons(result, run))
+    _demote_violations(result, run)
+    if result.violations:
+        return
+    result.inconclusive[:0] = outages[:1]
+    result.needs_proof |= bool(outages)
+    result.valid = "unknown" if result.inconclusive else True
+    if result.inconclusive and result.affects_verdict and not _uncertainty_counts(result, guarantee, run):
+        result.checked, result.needs_proof, result.unconfirmed = False, False, []
+
+
+def _has_stated_limit(guarantee: Guarantee, run: RunOp) -> bool:
+    """Returns True if the user set a limit or the deadline for this guarantee of the cluster."""
+    if catalog.declared_as(guarantee.name) == "convergence":
+        # The `run` op has a formula for a deadline that we derived, and a reason if there is no deadline.
+        return isinstance(run.why, dict) and "convergence" not in run.why
+    return any(getattr(run.deadlines, limit) is not None for limit, name in LIMITS.items() if name == guarantee.name)
+
+
+def _lacks_failover(result: Result, run: RunOp) -> bool:
+    """Returns True if this is the result that counts the run's failovers, and there was none."""
+    return result.name == run.election.failover_guarantee and not result.stats.get("failovers")
+
+
+def _outage_reasons(result: Result, run: RunOp) -> Iterator[Reason]:
+    """Yields a reason for each outage that the cluster rules out, or for any outage if it never failed over."""
+    tolerated = result.warnings if _lacks_failover(result, run) else []
+    for finding in (*result.violations, *tolerated):
+        if finding.code in _OUTAGES:
+            yield Reason(UNAVAILABLE, finding.message, tuple(finding.servers), time=finding.time)
+
+
+def _demote_violations(result: Result, run: RunOp) -> None:
+    """Rates the violations of the environment as warnings, to which `--fail-on` and `--accept` apply."""
+    listed = [*result.violations, *result.warnings, *result.noted]
+    for finding in result.violations:
+        if finding.is_environment:
+            finding.level = run.warning_policy.level_of_warning(finding.code, finding.causes)
+            finding.is_promoted = finding.level == "failure"
+    result.violations = [finding for finding in listed if finding.level == "failure"]
+    result.warnings = to_list(finding for finding in listed if finding.level == "warning")
+    result.noted = to_list(finding for finding in listed if finding.level not in ("failure", "warning"))
+    if not result.violations:
+        result.more_violations = 0
+
+
+def _uncertainty_counts(result: Result, guarantee: Guarantee, run: RunOp) -> bool:
+    """Returns True if the reasons of an inconclusive result also leave the verdict on the subjects open."""
+    levels = [run.warning_policy.level_of_warning(kind.code, kind.causes) for kind in guarantee.violation_types]
+    if "failure" in levels or not guarantee.is_about_cluster or _lacks_failover(result, run):
+        return True
+    return any(reason.code in _ALWAYS_COUNTED for reason in result.inconclusive)
+
+
+def describe(
+    impact: Sequence[ImpactSentence], results: Sequence[Result], leaderless_s: float | None, leader: str
+) -> str:
+    """Returns the one line about the cluster, without a period. `impact` has the run's violations and warnings."""
+    own = [sentence for sentence in impact if sentence.is_environment]
+    clauses = [f"{_clause(sentence)} [{sentence.code}]" for sentence in own[:DESCRIBED_MAX]] or ["no warnings"]
+    if others := [sentence.code for sentence in own[DESCRIBED_MAX:]]:
+        clauses.append(f"also {join_with_and(others)}")
+    if uncertain := [result.name for result in results if _is_left_open(result)]:
+        clauses.append(f"could not verify {join_with_and(uncertain)}")
+    if leaderless_s is not None and not own:
+        clauses.append(f"at most {format_duration(leaderless_s)} without a {leader}")
+    return "; ".join(dict.fromkeys(clauses))
+
+
+def _is_left_open(result: Result) -> bool:
+    """Returns True if a guarantee that does not count toward the verdict was measured, with an uncertain outcome."""
+    return result.status == "reported" and any(reason.code != NOT_TESTED for reason in result.inconclusive)
+
+
+def _clause(sentence: ImpactSentence) -> str:
+    if sentence.code == LOST_WRITE:  # a second count of lost writes would be taken for that of the subjects
+        return f"lost writes of {OWN_CLIENTS}"
+    return sentence.clause
