@@ -9,7 +9,7 @@ from onethrone.harness.report.wording import TerminalRow, VerdictWording
 
 def wording(verdict: Verdict) -> VerdictWording:
     """Adds the row "Settings", with the outcome of each setting that is on."""
-    return VerdictWording(rows=[TerminalRow("Settings", _describe_settings(verdict))])
+    return VerdictWording(rows=[TerminalRow("Settings", _describe_settings(verdict))], is_about_cluster=True)
 
 
 def _describe_settings(verdict: Verdict) -> list[str]:

@@ -60,7 +60,9 @@ def check(table: Table) -> Result:
     """Checks the outages and exits of the user's applications, and the outages of the automatic client."""
     findings, reasons, written = Findings(table, GUARANTEE.name), [], table.written
     if automatic := rules.automatic_client(written):
-        reasons += _check_automatic_client(written, findings, automatic)
+        of_automatic = _check_automatic_client(written, findings, automatic)
+        if not applications_of(table.run):  # otherwise it is only part of their environment
+            reasons += of_automatic
     for application in rules.of_user(table.run):
         requests = applications.requests(written, application.via)
         if (first_success := next((request for request in requests if request.is_ok), None)) is None:

@@ -23,6 +23,10 @@ class ApplicationChecks(Checks):
     part_type = ApplicationVerdict
     scenario_evidence = EVIDENCE_CHECKS
 
+    def subjects(self, run: RunOp) -> list[str]:
+        """Returns the names of the applications."""
+        return list(applications_of(run))
+
     def own_services(self, run: RunOp) -> list[str]:
         """Returns the hosts of the applications."""
         return [entry.host for entry in applications_of(run).values()]

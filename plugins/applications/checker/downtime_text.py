@@ -1,7 +1,7 @@
 """Puts an application's downtime and its counts into words, so that every output says the same.
 
     api was down for 1 min 55 s in the worst failover: patroni recovered in 21.0 s; api needed another 1 min 34 s
-    api got 1,200 requests, of which 230 failed; 0 acknowledged writes lost, 2 duplicated
+    api got 1,200 requests: 970 succeeded; 230 timed out, and all of them were stored
 
 `plugins.applications.checker.downtime` measures the outages. Nothing here changes a verdict.
 """
@@ -14,7 +14,7 @@ from typing import Final
 from onethrone.checker.model.results import format_duration, seconds
 from onethrone.checker.model.wording import describe_cluster
 from onethrone.checker.text.plural import join_with_and, plural
-from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
+from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary, FailedRequests
 from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS
 
 NAMED_MAX: Final = 2
@@ -32,7 +32,9 @@ def notable_outages(outages: Sequence[ApplicationOutage]) -> list[ApplicationOut
     """Returns the worst failover, followed by the longest other outage if that was noticeably longer.
 
     The time in which a fault blocked the application's route does not count, because the schedule decides how long.
+    Planned failovers are left out, since they are reported separately.
     """
+    outages = [outage for outage in outages if not outage.is_planned]
     failover = longest(outage for outage in outages if outage.is_failover)
     other = max((outage for outage in outages if not outage.is_failover), key=_unblocked_ns, default=None)
     if failover and other and _unblocked_ns(other) - _unblocked_ns(failover) < OUTAGE_MIN_NS:
@@ -54,10 +56,15 @@ def length(outage: ApplicationOutage) -> str:
 def shares_ns(outage: ApplicationOutage) -> tuple[int, int]:
     """Returns how long the cluster took to recover, and how much longer the application took.
 
-    Both are rounded to tenths of a second, in such a way that they add up to the length that a reader sees.
+    Both are rounded to tenths of a second, so that with `blocked_ns` they add up to the length that a reader sees.
     """
     cluster_ns, total_ns = _rounded(outage.cluster_recovered_at - outage.since), _rounded(outage.until - outage.since)
-    return cluster_ns, total_ns - cluster_ns
+    return cluster_ns, max(0, total_ns - cluster_ns - blocked_ns(outage))
+
+
+def blocked_ns(outage: ApplicationOutage) -> int:
+    """Returns the rounded part of an outage that our own faults account for, or 0 if it is too short to mention."""
+    return _rounded(outage.blocked_ns) if outage.blocked_ns >= OUTAGE_MIN_NS else 0
 
 
 def _rounded(time_ns: int) -> int:
@@ -77,8 +84,10 @@ def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
         cluster = "the cluster"
     cluster_ns, own_ns = shares_ns(outage)
     if outage.blocked_ns >= OUTAGE_MIN_NS:
-        start = f"{cluster} kept serving, but a fault disrupted the route to it for {_format(outage.blocked_ns)}"
-        return start if outage.is_over else f"{start}; {name} never recovered"
+        start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
+        start += f", but a fault disrupted the route to it for {_format(blocked_ns(outage))}"
+        extra = f"another {_format(own_ns)}" if own_ns else "no extra time"
+        return f"{start}; {name} needed {extra}" if outage.is_over else f"{start}; {name} never recovered"
     if outage.failed_share < 1 and own_ns:
         start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
         period = f"for {'another ' if cluster_ns else ''}{_format(own_ns)}"
@@ -107,23 +116,52 @@ def describe_downtime(application: ApplicationSummary, cluster: str) -> list[str
         clauses.append(f"{describe_outage(outage, name)} {when}: {describe_shares(outage, name, cluster)}")
     if not application.succeeded:
         return [f"no request to {name} succeeded"]
+    clauses += describe_planned(application)
     return clauses or [f"{name} was never down for {seconds(OUTAGE_MIN_NS):g} s or longer"]
 
 
+def describe_planned(application: ApplicationSummary) -> list[str]:
+    """Returns a clause on the downtime in planned failovers, or [] if there was none."""
+    if not (count := len(application.planned_failovers)):
+        return []
+    when = "a planned failover" if count == 1 else f"the worst of {count} planned failovers"
+    return [f"{application.name} was down for {planned_downtime([application])} in {when}"]
+
+
+def planned_downtime(applications: Iterable[ApplicationSummary]) -> str:
+    """Formats the downtime in the worst planned failover, or returns "" if there was none."""
+    times_ns = [planned.downtime_ns for one in applications for planned in one.planned_failovers]
+    if not times_ns:
+        return ""
+    return _format(max(times_ns)) if any(times_ns) else NO_OUTAGE
+
+
 def describe_requests(application: ApplicationSummary) -> str:
-    """Returns a clause that counts an application's requests, and its lost and duplicated writes."""
-    sent = plural(application.succeeded + application.failed, "request")
-    start = f"{application.name} got {sent}, of which {application.failed:,} failed"
-    return f"{start}; {describe_writes(application.lost, application.duplicated)}"
+    """Returns a clause that counts an application's requests, and says what became of those that did not succeed."""
+    start = f"{application.name} got {plural(application.succeeded + application.failed, 'request')}"
+    if application.succeeded and not application.failed:
+        return f"{start}, and all succeeded"
+    groups = {"timed out": application.timed_out, "got an error": application.errors}
+    clauses = [f"{one.count:,} {verb}, and {describe_stored(one)}" for verb, one in groups.items() if one.count]
+    if (refused := application.refused).count:
+        stored = f", but {describe_stored(refused)}" if refused.stored else ""
+        clauses.append(f"{refused.count:,} {'was' if refused.count == 1 else 'were'} refused{stored}")
+    # The results of earlier releases only have the total.
+    return f"{start}: {application.succeeded:,} succeeded; {'; '.join(clauses) or f'{application.failed:,} did not'}"
 
 
-def describe_writes(lost: int | None, duplicated: int | None) -> str:
-    """Counts lost and duplicated writes in words. None means that they were not counted."""
-    if duplicated is None:
-        return "lost and duplicate writes were not counted"
-    if lost is None:
-        return f"{plural(duplicated, 'write')} duplicated; lost writes were not counted"
-    return f"{plural(lost, 'acknowledged write')} lost, {duplicated:,} duplicated"
+def describe_stored(requests: FailedRequests) -> str:
+    """Says how many unsuccessful writes took effect anyway, which matters to a caller that retries.
+
+    >>> [describe_stored(FailedRequests(3, stored)) for stored in (3, 1, 0, None)]
+    ['all of them were stored', '1 of them was stored', 'none of them was stored', 'may have taken effect']
+    """
+    if requests.stored is None:
+        return "may have taken effect"
+    if requests.count == 1:
+        return "it was stored" if requests.stored else "it was not stored"
+    how_many = {0: "none", requests.count: "all"}.get(requests.stored, f"{requests.stored:,}")
+    return f"{how_many} of them {'were' if requests.stored > 1 else 'was'} stored"
 
 
 def sentences(applications: Sequence[ApplicationSummary], cluster: str) -> str:
@@ -144,14 +182,21 @@ def passed_headline(applications: Sequence[ApplicationSummary], failover_count: 
     subject = join_with_and(names) if len(names) <= NAMED_MAX else plural(len(names), "application")
     notable = notable_outages([outage for application in applications for outage in application.outages])
     headline = f"PASSED: {subject} {'was' if len(names) == 1 else 'were'} down for "
+    planned = planned_downtime(applications)
     if not failover_count:
-        worst = longest(notable)
-        return f"{headline}{f'at most {length(worst)}' if worst else NO_OUTAGE}, but no failover was tested"
+        worst = longest(outage for application in applications for outage in application.outages)
+        kind = "unplanned failover" if planned else "failover"
+        return f"{headline}{f'at most {length(worst)}' if worst else NO_OUTAGE}, but no {kind} was tested"
     in_failovers = next((f"at most {length(outage)}" for outage in notable if outage.is_failover), NO_OUTAGE)
     times = [f"{in_failovers} in {plural(failover_count, 'failover')}"]
-    times += [f"{length(outage)} without a failover" for outage in notable if not outage.is_failover]
-    headline += " and ".join(times)
-    if all(application.lost == application.duplicated == 0 for application in applications):
+    if planned:
+        times.append(f"{planned} in a planned one")
+    others_ns = [_unblocked_ns(outage) for outage in notable if not outage.is_failover]
+    times += [f"{_format(time_ns)} without a failover" for time_ns in others_ns if time_ns >= OUTAGE_MIN_NS]
+    headline += join_with_and(times)
+    if all(
+        application.lost == application.duplicated == application.never_arrived == 0 for application in applications
+    ):
         return f"{headline}, and no write was lost or duplicated"
     return headline
 

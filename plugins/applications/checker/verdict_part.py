@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import ClassVar
 
 import msgspec
 
 from onethrone.checker.checks import VerdictPart
+from onethrone.checker.model.results import LimitResult, Reason, Result
+from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import Verdict
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
+from onethrone.plugins.applications.checker.limits import LimitTable
 
 
 class ApplicationVerdict(VerdictPart):
     """The key `applications` of `results.json`."""
 
     follows: ClassVar[str] = "policy_options"
-    has_own_subject: ClassVar[bool] = True
+    in_short_result: ClassVar[bool] = True
 
     applications: list[ApplicationSummary] = msgspec.field(default_factory=list)
     """The downtime, lost writes and duplicate writes of each of the user's applications."""
+
+    def limits(self, run: RunOp, results: Sequence[Result], reasons: Sequence[Reason]) -> list[LimitResult]:
+        """Returns the four limits of each application."""
+        return [row for one in self.applications for row in LimitTable(one, run, results, reasons).rows()]
 
     def passed_headline(self, failovers: int) -> str:
         """Returns a headline about the applications, which matter more to their owner than the cluster does."""

@@ -67,7 +67,7 @@ def worst_outage(verdict: Verdict) -> ViolationRecord | None:
     owners = {outage: application.name for application in summaries_of(verdict) for outage in application.outages}
     if not owners:
         return None
-    worst = downtime_text.notable_outages(list(owners))[0]
+    worst = (downtime_text.notable_outages(list(owners)) or list(owners))[0]
     name = owners[worst]
     shares = downtime_text.describe_shares(worst, name, verdict.cluster_under_test)
     error = f". Its most common error was {in_quotes(worst.error)}" if worst.error else ""

@@ -106,7 +106,7 @@ def _outage_cells(row: OutageRow) -> list[str]:
     own = duration(row.own_ns or None) if row.outage.is_over else "never recovered"
     return [
         timestamp(row.outage.since),
-        faults if row.outage.is_failover else f"{faults} (no failover)",
+        faults if row.outage.is_failover or row.outage.is_planned else f"{faults} (no failover)",
         row.length,
         duration(row.cluster_ns) if row.cluster_ns else "kept serving",
         f"{own} ({row.remark})" if row.remark else own,

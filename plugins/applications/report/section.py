@@ -51,7 +51,9 @@ class OutageRow(NamedTuple):
 
     @property
     def remark(self) -> str:
-        """A note such as "20% of its requests failed" if the application partly worked meanwhile, or else ""."""
+        """A note such as "20% of its requests failed" on the application's own part of the outage, or else ""."""
+        if blocked_ns := downtime_text.blocked_ns(self.outage):
+            return f"not counting {duration(blocked_ns)} cut off"
         share = self.outage.failed_share
         return f"{share:.0%} of its requests failed" if share < 1 else ""
 
@@ -228,6 +230,7 @@ def _outage_data(outage: ApplicationOutage, application: ApplicationSummary, ver
         "a": outage.since // US,
         "b": outage.until // US,
         "c": outage.cluster_recovered_at // US,
+        "blocked": downtime_text.blocked_ns(outage) // US,
         "title": visible(downtime_text.describe_outage(outage, application.name)),
         "state": "partly down" if outage.failed_share < 1 else "down",
         "parts": [duration(time_ns) for time_ns in downtime_text.shares_ns(outage)],

@@ -6,11 +6,10 @@ from collections.abc import Iterator, Sequence
 
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
-from onethrone.harness.report.figures import loss_figure, other_writers, proven_findings
+from onethrone.harness.report.figures import proven_findings
 from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.wording import KeyFigure, TerminalRow, VerdictWording
 from onethrone.plugins.applications.checker import downtime_text
-from onethrone.plugins.applications.checker.application_writes import DUPLICATE_WRITE
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
@@ -20,6 +19,10 @@ _EXPLANATIONS = {
         "The application's client never wrote successfully, so its failover was not tested.",
         "Check its address (`via`), its credentials and the proxy's configuration. "
         "The report lists its errors under Clients.",
+    ),
+    "unsettled-errors": (
+        "Some requests failed after the application had recovered, but too few to prove that it is broken.",
+        "Run again, or set max_error_rate in the application file.",
     ),
     "incomplete-list": (
         "The application listed only some of its values, so lost writes were not counted.",
@@ -49,13 +52,18 @@ def _rows(verdict: Verdict) -> list[TerminalRow]:
 
 
 def _figures(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[tuple[int, KeyFigure]]:
-    """Yields the applications' downtime, and their lost and duplicated writes, even if there are none."""
+    """Yields what the table of limits lacks: the downtime by type of failover, and the requests that timed out."""
     yield from ((1, figure) for figure in _downtime(verdict, findings))
-    for counts in other_writers(verdict):
-        label = f"writes to {visible(counts.writer)} lost"
-        yield 5, loss_figure(verdict, counts, findings, label)._replace(link="applications")
-    if duplicates := _duplicates(verdict, findings):
-        yield 15, duplicates
+    summaries = summaries_of(verdict)
+    if planned := downtime_text.planned_downtime(summaries):
+        yield 2, KeyFigure(planned, "downtime in the worst planned failover", link="applications")
+    for application in summaries:
+        if count := application.timed_out.count:
+            label = f"{'request' if count == 1 else 'requests'} to {visible(application.name)} timed out"
+            yield (
+                5,
+                KeyFigure(f"{count:,}", label, downtime_text.describe_stored(application.timed_out), "applications"),
+            )
 
 
 def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
@@ -81,7 +89,9 @@ def _downtime(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator
         label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
         cluster_ns, own_ns = downtime_text.shares_ns(outage)
         note = f"the cluster took {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
-        if not own_ns:  # the cluster's own outage may have gone on
+        if blocked_ns := downtime_text.blocked_ns(outage):
+            note += f", and a fault disrupted the route for {duration(blocked_ns)}"
+        elif not own_ns:  # the cluster's own outage may have gone on
             note = "the cluster was unavailable too"
         elif outage.failed_share < 1:
             note += f", then {outage.failed_share:.0%} of the requests failed"
@@ -90,21 +100,6 @@ def _downtime(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator
         yield KeyFigure(downtime_text.length(outage), label, note, span=span, level=level)
     if summaries_of(verdict) and not owners and all(application.succeeded for application in summaries_of(verdict)):
         yield KeyFigure(downtime_text.NO_OUTAGE, f"downtime of {_name(summaries_of(verdict))}", link="applications")
-
-
-def _duplicates(verdict: Verdict, findings: Sequence[ViolationRecord]) -> KeyFigure | None:
-    """Returns the figure for the applications' duplicated writes, or None if they were not counted."""
-    if not (counted := _counted(verdict)):
-        return None
-    duplicated = sum(application.duplicated or 0 for application in counted)
-    figure = KeyFigure(f"{duplicated:,}", f"writes to {_name(counted)} duplicated", link="applications")
-    worst = next((one for one in findings if one.service and one.code == DUPLICATE_WRITE.code and one.spans), None)
-    return figure._replace(span=worst.spans[0], level=worst.level) if worst else figure
-
-
-def _counted(verdict: Verdict) -> list[ApplicationSummary]:
-    """Returns the applications whose lost and duplicate writes were counted."""
-    return [application for application in summaries_of(verdict) if application.lost is not None]
 
 
 def _name(applications: Sequence[ApplicationSummary]) -> str:

@@ -59,14 +59,18 @@ const fillPeriod = (a, b, y, height, color) => {
   return [x, width];
 };
 
-const drawOutage = (lane, { a, b, c, state, parts: [cluster, own] }) => {
+const drawOutage = (lane, { a, b, c, blocked, state, parts: [cluster, own] }) => {
   const middle = lane.y + OUTAGES / 2;
   const [clusterX, clusterWidth] = fillPeriod(a, c, lane.y, OUTAGES, colors.leaderless);
-  const [ownX, ownWidth] = fillPeriod(c, b, lane.y, OUTAGES, colors.e3);
+  // Like the cluster's share, the time in which we cut the application off is not its own.
+  const ownSince = Math.min(b, c + blocked);
+  const [blockedX, blockedWidth] = fillPeriod(c, ownSince, lane.y, OUTAGES, colors.line);
+  drawLabel(['cut off by a fault', 'cut off'], blockedX + 4, middle, blockedWidth - 8, colors.ink);
+  const [ownX, ownWidth] = fillPeriod(ownSince, b, lane.y, OUTAGES, colors.e3);
   if (clusterWidth > 0) used.add('cluster-down');
   if (ownWidth > 0) used.add('application-down');
   drawLabel([`cluster recovers in ${cluster}`, cluster], clusterX + 4, middle, clusterWidth - 8, colors.ink);
-  const texts = c > a ? [`${state} for another ${own}`, `+ ${own}`] : [`${state} for ${own}`, own];
+  const texts = ownSince > a ? [`${state} for another ${own}`, `+ ${own}`] : [`${state} for ${own}`, own];
   drawLabel(texts, ownX + 4, middle, ownWidth - 8, colors.sheet, true);
 };
 
