@@ -11,6 +11,7 @@ clients are then only their *environment*:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -114,4 +115,4 @@ def _is_left_open(result: Result) -> bool:
 def _clause(sentence: ImpactSentence) -> str:
     if sentence.code == LOST_WRITE:  # a second count of lost writes would be taken for that of the subjects
         return f"lost writes of {OWN_CLIENTS}"
-    return sentence.clause
+    return re.sub(r" \(the longest of [^)]*\)", "", sentence.clause)

@@ -38,10 +38,10 @@ def limit_rows(limits: Sequence[LimitResult]) -> Iterator[Row]:
 
 
 def remark(limit: LimitResult) -> str:
-    """Returns the note of a limit, after its status unless that is a tick or a cross, which need no explanation."""
+    """Returns the note of a limit, and its status unless that is a tick or a cross, which need no explanation."""
     if limit.status in ("passed", "failed"):
         return limit.note
-    return f"{limit.status}: {limit.note}" if limit.note else limit.status
+    return f"{limit.note} ({limit.status})" if limit.note else limit.status
 
 
 def _mark(status: LimitStatus) -> str:

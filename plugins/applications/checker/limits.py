@@ -25,7 +25,7 @@ from onethrone.checker.model.results import (
 from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.applications.checker import application_recovery, application_writes
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
-from onethrone.plugins.applications.checker.downtime_text import NO_OUTAGE
+from onethrone.plugins.applications.checker.downtime_text import NO_OUTAGE, length
 from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS
 from onethrone.plugins.applications.checker.run_part import ApplicationEntry, applications_of
 
@@ -65,9 +65,12 @@ class LimitTable:
     def _downtime(self) -> LimitResult:
         own = self.application
         status = self._status(["application-downtime", "application-exited"], _RECOVERY, ["unsettled-errors"])
-        measured, note = NO_OUTAGE, f"counts only the time with a {self.run.words.leader} within reach"
+        measured, note = NO_OUTAGE, ""
         if own.downtime_ns >= OUTAGE_MIN_NS:
             measured = format_duration(seconds(own.downtime_ns))
+        worst = max(own.outages, key=lambda outage: outage.counted_ns, default=None)
+        if worst and length(worst) != measured:  # the other rows have the whole length
+            note = f"with a {self.run.words.leader} within reach, in an outage of {length(worst)}"
         if self._findings(["application-exited"]):
             measured, note = "exited", "a service of the application exited, and stayed down"
         elif not own.succeeded:
@@ -92,7 +95,7 @@ class LimitTable:
 
     def _duplicates(self) -> LimitResult:
         own, name = self.application, "duplicates"
-        if not (self._entry.lists and self._entry.counts_duplicates):
+        if not self._entry.lists:
             why = "a lookup cannot show them" if self._entry.lists else _NO_LIST
             return LimitResult(own.name, name, "not tested", "unknown", "0", why)
         codes = [application_writes.DUPLICATE_WRITE.code]

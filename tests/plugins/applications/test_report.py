@@ -71,13 +71,22 @@ def rows_of(folder: Path, verdict: Verdict) -> list[str]:
 def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_path: Path) -> None:
     verdict = failover().check(tmp_path)
     headline = "PASSED: api was down for at most 10.0 s in 1 failover, and no write was lost or duplicated"
-    requests = "api got 300 requests, of which 50 failed; 0 acknowledged writes lost, 0 duplicated"
-    assert rows_of(tmp_path, verdict)[:3] == [headline, f"Downtime {WORST_FAILOVER}", f"Requests {requests}"]
+    assert rows_of(tmp_path, verdict)[:8] == [
+        headline,
+        "api ✓ downtime 4.8 s limit 60 s with a leader within reach, in an outage of 10.0 s",
+        "✓ lost writes 0 of 250 limit 0",
+        "✓ duplicates 0 limit 0",
+        "✓ errors after recovery 0% limit 0%",
+        f"Downtime {WORST_FAILOVER}",
+        "Requests api got 300 requests: 250 succeeded; 50 got an error, and none of them was stored",
+        "Cluster no warnings; at most 4.0 s without a leader",
+    ]
     assert verdict.headline == headline
     assert WORST_FAILOVER in run_markdown(tmp_path, verdict)
     assert WORST_FAILOVER in run_junit(tmp_path, verdict).decode()
     view = build(tmp_path, verdict)
-    assert [figure.value for figure in view.header.figures[:3]] == ["10.0 s", "0 of 250", "0"]
+    assert [figure.value for figure in view.header.figures] == ["10.0 s", "1"]
+    assert [limit.measured for limit, _ in view.header.limits] == ["4.8 s", "0 of 250", "0", "0%"]
     assert view.opening.why.startswith("api was down for 10.0 s")
     assert READ_ONLY in view.opening.why
     totals = totals_of(summaries_of(verdict)[0])
@@ -87,9 +96,9 @@ def test_a_passing_run_leads_with_the_application_and_every_output_agrees(tmp_pa
 
 
 def test_writes_that_were_not_counted_are_not_called_safe(tmp_path: Path) -> None:
-    headline, _, requests, *_ = rows_of(tmp_path, failover(lists=False).check(tmp_path))
+    headline, _, lost, *_ = rows_of(tmp_path, failover(lists=False).check(tmp_path))
     assert "lost" not in headline
-    assert requests.endswith("lost and duplicate writes were not counted")
+    assert lost == "- lost writes unknown limit 0 the application has no list (not tested)"
 
 
 def test_requests_to_an_application_do_not_count_as_those_of_the_clients(tmp_path: Path) -> None:
@@ -103,7 +112,7 @@ def test_a_write_that_the_application_lost_is_not_blamed_on_the_cluster(tmp_path
     text = conclusion(tmp_path, verdict)
     assert "PASSED WITH WARNINGS: api lost 1 of 250 acknowledged writes" in text
     assert "api acknowledges the write 300" in text
-    assert "56 writes by Onethrone's own clients (none lost)" in text
+    assert "Cluster     no warnings" in text
 
 
 def test_a_duplicate_is_explained_with_its_fault_and_its_request(tmp_path: Path) -> None:
