@@ -351,7 +351,7 @@ class ConvergenceWatch(Watch):
             return ""
         outcome = self._answer_for_cluster(run, now_ns)
         awaited = self._recovering_clients(now_ns) if outcome else []
-        self.awaited_clients = [client.name for client in awaited if client.belongs_to_user]
+        self.awaited_clients = list(dict.fromkeys(client.name for client in awaited if client.belongs_to_user))
         if self.awaited_clients:
             self._clients_due_at = now_ns + CLIENT_POLL_NS
         return "" if awaited else outcome
