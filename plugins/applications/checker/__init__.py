@@ -4,6 +4,8 @@
 
     run_part, ops, requests, workers             applications in a history
     application_writes, ledger                   the guarantee that no write is lost
+    observations, delivery, caps, loss_causes    when each write was listed, and why one is missing
+    arrival_watch                                makes a running test wait for writes to arrive
     application_recovery, recovery_rules, gaps   the guarantee that an application recovers in time
     outages, cluster_share, causes               its outages, and who is responsible
     switchovers, switchover_refusals             planned failovers, and the guarantee that they take place

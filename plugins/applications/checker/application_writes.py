@@ -1,7 +1,7 @@
 """Guarantee `application-writes`: each write that an application acknowledged is in its final list exactly once.
 
-Onethrone sends every value once, and never retries. After all faults are healed, it asks the application for all values
-(`plugins.applications.checker.requests`):
+Onethrone sends every value once, and never retries. It asks the application for its values during the run, and after
+all faults are healed (`plugins.applications.checker.observations`):
 
     acknowledged    1  2  3  4  5        refused    6
     final list      1  2  2     5  6
@@ -11,11 +11,12 @@ Onethrone sends every value once, and never retries. After all faults are healed
 
 The rules:
 
-1.  These findings are warnings, unless the application rules them out.
+1.  The run fails if the application itself loses more than `max_lost_writes`, or if its writes stop arriving. The other
+    findings are warnings, unless the application rules them out.
 2.  A write with an unknown outcome may be listed once, or not at all.
-3.  The cluster or the application is blamed for a loss only with proof (`plugins.applications.checker.ledger`).
-4.  A list that looks like one page of a longer list proves no loss, and makes the run inconclusive. So does a run
-    without a final list.
+3.  The cluster or the application is blamed for a loss only with proof (`plugins.applications.checker.loss_causes`).
+4.  A list that may be capped proves no loss, and makes the run inconclusive. So does a run without a final list, but
+    the losses that its earlier lists prove are still reported.
 """
 
 from __future__ import annotations
@@ -31,17 +32,18 @@ from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
 from onethrone.checker.model import ledger
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
-from onethrone.checker.model.ledger import Account
+from onethrone.checker.model.ledger import Account, Write
 from onethrone.checker.model.levels import ALWAYS_WARNING
-from onethrone.checker.model.results import Reason, Result, ViolationRecord
+from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.wording import Phrases
 from onethrone.checker.text.plural import plural
 from onethrone.checker.violations import client_writes, lost_writes
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import requests as applications
-from onethrone.plugins.applications.checker.ledger import APPLICATION, SAME_TIME_NS
-from onethrone.plugins.applications.checker.requests import FinalList
+from onethrone.plugins.applications.checker.delivery import DeliveryGap
+from onethrone.plugins.applications.checker.loss_causes import APPLICATION, SAME_TIME_NS
+from onethrone.plugins.applications.checker.observations import ListObservation, final_list, series
 from onethrone.plugins.applications.checker.run_part import applications_of
 
 EXAMPLES_MAX: Final = 5
@@ -49,8 +51,7 @@ EXAMPLES_MAX: Final = 5
 EVIDENCE: Final = {
     APPLICATION: "The application is responsible{part}: the cluster kept the writes that came after them",
     ledger.CLUSTER: (
-        "The cluster is responsible{part}: every leader within the application's reach also lost Onethrone's own "
-        "writes just before and after them"
+        "The cluster is responsible{part}: they went to a leader that also lost Onethrone's own writes at that time"
     ),
     ledger.UNKNOWN: "Cause unknown{part}: the history does not show whether the cluster or the application lost them",
 }
@@ -64,57 +65,145 @@ def check(table: Table) -> Result:
             continue
         account = application_ledger.account(table, name)
         stats["acknowledged"] += account.counts.acknowledged
-        if (listed := applications.final_list(table, name)) is None:
-            reasons.append(_why_no_list(table, name))
+        reasons += _why_unverified(table, name)
+        if not (observations := series(table, name).observations):
             continue
-        if account.counts.unverified:
-            reasons.append(_why_incomplete(table, account, listed))
-        _check_losses(table, findings, account, listed)
+        for stall in application_ledger.fates(table, name).stalls:
+            _add_stall(table, findings, name, stall)
+        if table.record.known_until is not None:  # in a run in progress, a write may yet arrive, or be rolled back
+            continue
+        _check_losses(table, findings, account, observations[-1])
         reasons += _why_cause_matters(table, findings, account)
-        _check_duplicates(table, findings, name, listed)
-        _check_refused(table, findings, name, listed)
+        _check_duplicates(table, findings, name, observations[-1])
+        _check_refused(table, findings, name, observations[-1])
     return findings.result(stats, reasons)
 
 
-def _why_no_list(table: Table, name: str) -> Reason:
-    """Returns the inconclusive reason for an application without a final list, with the error of the last attempt."""
-    errors = [op.error for op in applications.list_attempts(table, name) if op.error]
-    cause = f" ({errors[-1][:200]})" if errors else ""
-    message = f"{name} did not list its values after all faults were healed{cause}, so lost writes were not counted"
-    return Reason("no-final-read", message)
+def _why_unverified(table: Table, name: str) -> Iterator[Reason]:
+    """Yields the reasons why the fate of some of an application's writes is unknown."""
+    fates, listed = application_ledger.fates(table, name), final_list(table, name)
+    if pending := [one.write for one in application_ledger.decisive(table, name)]:
+        message = (
+            f"{name} was missing {plural(len(pending), 'acknowledged write')} when the run ended, the first from "
+            f"{_moment(pending[0].answer.time)}, but a write is only lost after {_delay_limit(table, name)}"
+        )
+        yield Reason("writes-pending", message, time=pending[0].answer.time)
+    if listed is None:
+        errors = [op.error for op in applications.list_ops(table, name)[-1:] if op.error]
+        cause = f" ({errors[0][:200]})" if errors else ""
+        effect = "lost writes were not counted"
+        if observations := series(table, name).observations:
+            effect = f"its writes were only checked until {_moment(observations[-1].asked_at)}"
+        yield Reason(
+            "no-final-read", f"{name} did not list its values after all faults were healed{cause}, so {effect}"
+        )
+    elif fates.hidden:
+        yield Reason("incomplete-list", _describe_incomplete(table, name, listed, fates.hidden))
+
+
+def _describe_incomplete(table: Table, name: str, listed: ListObservation, hidden: Sequence[Write]) -> str:
+    """Says why the final list proves nothing about the `hidden` writes, and what to do."""
+    if listed.asked is not None:
+        return f"{name} did not answer the lookups of {plural(len(hidden), 'acknowledged write')}"
+    advice = "raise the limit in the `list` request, set `next_page`, or use `lookup`"
+    if applications_of(table.run)[name].kind == "program":
+        advice = "check that the program answers `read_all` with all of its values"
+    if hidden[0].value > series(table, name).newest:
+        advice += f". If the list has no cap, then writes stopped arriving at {_moment(hidden[0].answer.time)}"
+    return (
+        f"{name} listed {plural(listed.size, 'value')}, which looks like one page of a longer "
+        f"list, so it is unknown whether {plural(len(hidden), 'missing write')} got lost; {advice}"
+    )
+
+
+def _moment(time_ns: int) -> str:
+    return f"{time_ns / 1e9:.1f} s"
+
+
+def _delay_limit(table: Table, name: str) -> str:
+    return f"max_delay_s ({applications_of(table.run)[name].max_delay_s:g} s)"
+
+
+def _title(listed: ListObservation) -> str:
+    return "the final list" if listed.is_final else "the last list"
+
+
+# ---- writes that stopped arriving ------------------------------------------------------------------------------------
+
+
+def _add_stall(table: Table, findings: Findings, name: str, stall: DeliveryGap) -> None:
+    """Adds a finding that an application kept acknowledging writes, none of which reached its list in time."""
+    waiting = stall.waiting if stall.is_over else application_ledger.fates(table, name).never_arrived
+    until = stall.last.asked_at
+    ending = f"Writes arrived again after {_moment(until)}" if stall.is_over else "They never arrived"
+    message = (
+        f"{name} acknowledged {plural(len(waiting), 'write')} from {_moment(waiting[0].answer.time)} on, but nothing "
+        f"new reached its list for {format_duration(seconds(until - stall.since))}, although a working "
+        f"{table.run.words.leader} was within reach for {format_duration(seconds(stall.waited_ns))}. {ending}"
+    )
+    proof = [waiting[0].request.index, waiting[0].answer.index, waiting[-1].answer.index, stall.last.answer.index]
+    duration_s = seconds(until - stall.since)
+    finding = findings.new(STALLED, message, proof, [], stall.since, writes=len(waiting), duration_s=duration_s)
+    finding.service, finding.since, finding.until = name, stall.since, until
+    if stall.is_over:
+        finding.numbers["recovered_s"] = duration_s
+    finding.advice = (
+        "Check the worker, consumer or background thread that stores the writes: it must survive connection errors, "
+        f"time out on a silent {table.run.words.leader}, and reconnect. If there is none, {name} may be swallowing "
+        "database errors"
+    )
+    if series(table, name).has_polls:
+        finding.advice += f". If writes may be this late, raise {_delay_limit(table, name)}"
+    findings.append(finding, ["presence"])
 
 
 # ---- lost writes -----------------------------------------------------------------------------------------------------
 
 
-def _why_incomplete(table: Table, account: Account, listed: FinalList) -> Reason:
-    """Returns the inconclusive reason for an application whose final list looks like one page of a longer list."""
-    advice = "raise the limit in the `list` request, or set `next_page`"
-    if applications_of(table.run)[account.writer].kind == "program":
-        advice = "check that the program answers `list` with all of its values"
-    message = (
-        f"{account.writer} listed {plural(listed.values.length_ns, 'value')}, which looks like one page of a longer "
-        f"list, so it is unknown whether {plural(account.counts.unverified, 'missing write')} got lost; {advice}"
-    )
-    return Reason("incomplete-list", message)
-
-
-def _check_losses(table: Table, findings: Findings, account: Account, listed: FinalList) -> None:
-    """Adds one finding for all acknowledged writes that an application's final list lacks."""
+def _check_losses(table: Table, findings: Findings, account: Account, listed: ListObservation) -> None:
+    """Adds one finding for all acknowledged writes to an application that were lost."""
     if not (lost := account.with_fate("lost")):
         return
     name, lost_by = account.writer, account.counts.lost_by
-    proof = [listed.answer, *(op for write in (lost[0], lost[-1]) for op in (write.request, write.answer))]
-    opening = f"the final list of {name} is missing"
-    finding = lost_writes.new_finding(findings, account, lost, opening, proof, lost[0].answer.time)
-    finding.service, finding.advice = name, _advice(table, account, listed)
+    # The explanation follows the first write, so choose one that the application has to answer for.
+    shown = [write for write in lost if write.cause == APPLICATION] or lost
+    proof = [listed.answer, *(op for write in (shown[0], shown[-1]) for op in (write.request, write.answer))]
+    opening = f"{_title(listed)} of {name} is missing"
+    finding = lost_writes.new_finding(findings, account, lost, opening, proof, shown[0].answer.time)
+    finding.service, finding.advice = name, _advice(table, account)
     finding.spans = _spans([Attempt(write.request, write.answer) for write in lost])
     finding.numbers |= {f"lost_by_{cause}": count for cause, count in lost_by.items()}
-    finding.message += f". {_describe_causes(finding)}"
-    # A fault that deleted a server's data may lose writes although everybody behaves correctly.
-    is_explained = APPLICATION not in lost_by and bool(table.when("data").may)
-    is_ruled_out = ledger.LOST_WRITE in applications_of(table.run)[name].rules_out
-    findings.append(finding, ["presence"], is_tolerated=is_explained or not is_ruled_out)
+    finding.numbers |= _life_numbers(table, name, lost)
+    finding.message += "".join(f". {text}" for text in (*_describe_lives(finding), _describe_causes(finding)))
+    findings.append(finding, ["presence"], is_tolerated=not application_ledger.exceeds_limit(table, name, lost))
+
+
+def _life_numbers(table: Table, name: str, lost: Sequence[Write]) -> dict[str, float]:
+    """Returns how many lost writes were never listed, how many vanished and when, and how many more are pending."""
+    lists = series(table, name)
+    if not lists.has_polls:
+        return {}
+    gone = [lists.vanished[write.value] for write in lost if write.value in lists.vanished]
+    numbers: dict[str, float] = {
+        "never_listed": len(lost) - len(gone),
+        "vanished": len(gone),
+        "vanished_from_s": seconds(min((one.since for one in gone), default=0)),
+        "vanished_by_s": seconds(max((one.until for one in gone), default=0)),
+        "pending": len(application_ledger.fates(table, name).pending),
+    }
+    return {key: number for key, number in numbers.items() if number}
+
+
+def _describe_lives(finding: ViolationRecord) -> Iterator[str]:
+    """Yields sentences, without periods, on when a finding's lost writes disappeared."""
+    numbers = finding.numbers
+    if count := int(numbers.get("vanished", 0)):
+        when = f"between {numbers.get('vanished_from_s', 0):.1f} s and {numbers['vanished_by_s']:.1f} s"
+        yield f"{plural(count, 'write was', 'writes were')} listed, and disappeared {when}"
+    if count := int(numbers.get("never_listed", 0)):
+        yield f"{plural(count, 'write was', 'writes were')} never listed"
+    if count := int(numbers.get("pending", 0)):
+        yield f"{plural(count, 'more write is', 'more writes are')} missing, but may only be late"
 
 
 def _why_cause_matters(table: Table, findings: Findings, account: Account) -> Iterator[Reason]:
@@ -127,17 +216,25 @@ def _why_cause_matters(table: Table, findings: Findings, account: Account) -> It
         yield Reason("cause-unknown", message, time=account.with_fate("lost")[0].answer.time)
 
 
-def _advice(table: Table, account: Account, listed: FinalList) -> str:
+def _advice(table: Table, account: Account) -> str:
     """Says where to look for the reason for an application's lost writes, or returns "" if we cannot tell."""
     name, causes, own = account.writer, set(account.counts.lost_by), client_writes.account(table).counts
-    if ledger.CLUSTER in causes and APPLICATION not in causes:
+    lists, lost = series(table, name), account.with_fate("lost")
+    blamed = [write for write in lost if write.cause == APPLICATION] or lost
+    has_vanished = 2 * sum(1 for write in blamed if write.value in lists.vanished) > len(blamed)
+    if APPLICATION not in causes and (ledger.CLUSTER in causes or (has_vanished and not own.is_verified)):
         setting = table.run.replication and table.run.replication.loss_setting
         return f"To reduce write loss, configure {setting}" if setting else ""
-    if application_ledger.has_page_size(listed):
-        return f"The final list has a typical page size, so first check that {name} lists all of its values"
-    advice = f"Check whether {name} swallows database errors, answers before it commits, or has a worker that stopped"
+    if has_vanished:
+        return f"Check whether {name} lists writes from a cache or buffer that it later drops, or overwrites newer data"
+    advice = (
+        f"Check whether {name} swallows database errors, answers before it commits, or takes a job off its queue "
+        "before the job is done"
+    )
     if applications_of(table.run)[name].kind == "http":
-        advice += ". Any response with a 2xx status counts as an acknowledgement, even if its body reports an error"
+        advice += ". If a response with a 2xx status can report an error, set `success`"
+    if lists.has_polls:
+        advice += f". If the writes may only be late, raise {_delay_limit(table, name)}"
     if APPLICATION not in causes and own.is_verified and not client_writes.missing(table):
         return f"The cluster lost none of the writes by Onethrone's own clients. {advice}"
     return advice
@@ -155,7 +252,7 @@ def _describe_causes(finding: ViolationRecord) -> str:
 # ---- duplicate and refused writes ------------------------------------------------------------------------------------
 
 
-def _check_duplicates(table: Table, findings: Findings, name: str, listed: FinalList) -> None:
+def _check_duplicates(table: Table, findings: Findings, name: str, listed: ListObservation) -> None:
     """Adds a finding if the final list has values more than once."""
     duplicated = application_ledger.account(table, name).with_fate("duplicated")
     if not (writes := [Attempt(write.request, write.answer) for write in duplicated]):
@@ -167,10 +264,10 @@ def _check_duplicates(table: Table, findings: Findings, name: str, listed: Final
     findings.append(finding, ["presence"], is_tolerated=not is_ruled_out)
 
 
-def _check_refused(table: Table, findings: Findings, name: str, listed: FinalList) -> None:
+def _check_refused(table: Table, findings: Findings, name: str, listed: ListObservation) -> None:
     """Adds a finding if the final list has values whose write the application said had certainly not happened."""
     refused = [write for write in applications.requests(table, name) if write.answer and write.answer.type == "fail"]
-    if not (writes := [write for write in refused if write.invoke.value in listed.values]):
+    if not (writes := [write for write in refused if write.invoke.value in series(table, name).present]):
         return
     error = next(write.answer.error for write in writes if write.answer)
     text = f"has {plural(len(writes), 'value')} whose write was refused with {str(error)[:200]!r}"
@@ -184,13 +281,13 @@ def _new_finding(
     findings: Findings,
     kind: ViolationType,
     name: str,
-    listed: FinalList,
+    listed: ListObservation,
     writes: Sequence[Attempt],
     text: str,
 ) -> ViolationRecord:
     """Returns a finding about some writes, dated at the first of them. `text` says what is wrong with the list."""
     examples = ", ".join(str(write.invoke.value) for write in writes[:EXAMPLES_MAX])
-    message = f"the final list of {name} {text}: {examples}{', ...' if len(writes) > EXAMPLES_MAX else ''}"
+    message = f"{_title(listed)} of {name} {text}: {examples}{', ...' if len(writes) > EXAMPLES_MAX else ''}"
     proof: list[Op] = [listed.answer, *(op for write in writes[:EXAMPLES_MAX] for op in write if op)]
     acknowledged = application_ledger.account(table, name).counts.acknowledged
     numbers = {"writes": len(writes), "acknowledged": acknowledged, "first": writes[0].invoke.value}
@@ -225,12 +322,22 @@ def _describe_loss(finding: ViolationRecord) -> str:
         return f"{name} lost {share}"
     if finding.causes == [ledger.CLUSTER]:
         return f"The cluster lost {share} of {name}"
+    if own := int(finding.numbers.get(f"lost_by_{APPLICATION}", 0)):
+        return f"{share} to {name} were lost, {own:,} of them by {name} itself"
     return f"{share} to {name} {'was' if finding.numbers.get('lost') == 1 else 'were'} lost"
 
 
 def _loss_details(of: Phrases) -> str:
     """Returns sentences on the causes of the worst loss, and on the losses of the other applications."""
-    return " ".join(f"{text}." for text in [_describe_causes(of.worst), *map(_describe_loss, of.violations[1:])])
+    texts = [_describe_causes(of.worst), *_describe_lives(of.worst), *map(_describe_loss, of.violations[1:])]
+    return " ".join(f"{text}." for text in texts)
+
+
+def _stall_impact(of: Phrases) -> str:
+    """Says for how long the writes stopped arriving, or how many never did."""
+    if "recovered_s" in of.worst.numbers:
+        return f"{of.worst.service} kept acknowledging writes, but none arrived for {of.duration}"
+    return f"{of.worst.service} stopped storing writes: {plural(_count(of), 'acknowledged write')} never arrived"
 
 
 LOST_WRITE = replace(
@@ -241,6 +348,15 @@ LOST_WRITE = replace(
     headline="",
     rank=8,
     causes=tuple(EVIDENCE),
+)
+STALLED = ViolationType(
+    code="application-stalled",
+    severity="critical",
+    title="writes that the application had acknowledged stopped arriving",
+    impact=_stall_impact,
+    rank=7,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
 )
 DUPLICATE_WRITE = ViolationType(
     code="application-duplicate-write",
@@ -270,7 +386,7 @@ GUARANTEE = Guarantee(
     check=check,
     rank=65,
     election=AMONG_SERVERS,
-    violation_types=(LOST_WRITE, DUPLICATE_WRITE, REFUSED_WRITE_APPLIED),
+    violation_types=(LOST_WRITE, STALLED, DUPLICATE_WRITE, REFUSED_WRITE_APPLIED),
     applies_to=lambda run: any(entry.lists for entry in applications_of(run).values()),
     presumed=True,
     is_about_cluster=False,

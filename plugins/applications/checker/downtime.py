@@ -14,7 +14,7 @@ from __future__ import annotations
 import msgspec
 
 from onethrone.checker.facts.table import Table
-from onethrone.plugins.applications.checker import gaps, late_errors
+from onethrone.plugins.applications.checker import gaps, late_errors, observations
 from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
@@ -98,6 +98,8 @@ class ApplicationSummary(msgspec.Struct, frozen=True):
     """Splits `lost` by cause: "application", "cluster" or "unknown"."""
     never_arrived: int = 0
     """The acknowledged writes that are missing because writes stopped arriving. `lost` does not include them."""
+    pending: int = 0
+    """The acknowledged writes that were missing when the run ended, but may only have been late."""
     max_lost_writes: int = 0
     planned_failovers: list[PlannedFailover] = []
 
@@ -112,23 +114,44 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
     name, written = application.via, table.written
     requests = sent(applications.requests(table, name))
     succeeded = sum(1 for request in requests if request.is_ok)
-    counts, has_list = application_ledger.account(table, name).counts, applications.final_list(table, name) is not None
+    counts, fates = application_ledger.account(table, name).counts, application_ledger.fates(table, name)
+    has_list = observations.final_list(table, name) is not None
+    is_counted = has_list and not fates.hidden and not application_ledger.decisive(table, name)
     outages = [_describe(written, application, outage) for outage in rules.outages_of(written, application)]
     entry, errors = applications_of(table.run)[name], late_errors.of(written, application)
     return ApplicationSummary(
         name,
         succeeded,
         len(requests) - succeeded,
-        counts.lost if has_list and not counts.unverified else None,
-        counts.duplicated if has_list else None,
+        counts.lost if is_counted or counts.lost else None,
+        counts.duplicated if has_list or counts.duplicated else None,
         outages,
         downtime_ns=max((outage.counted_ns for outage in outages), default=0),
         max_downtime_s=entry.max_downtime_s,
         error_rate=late_errors.error_rate((errors.lasting() or errors).requests),
         usual_error_rate=rules.normal_behavior(written, application).error_rate,
         max_error_rate=entry.max_error_rate,
+        timed_out=_failed(table, name, "timed-out"),
+        refused=_failed(table, name, "refused"),
+        errors=_failed(table, name, "error"),
+        lost_by=counts.lost_by,
+        never_arrived=len(fates.never_arrived),
+        pending=len(fates.pending),
+        max_lost_writes=entry.max_lost_writes,
         planned_failovers=_planned_failovers(written, outages),
     )
+
+
+def _failed(table: Table, name: str, how: str) -> FailedRequests:
+    """Counts the requests that failed in one way, and how many of their values are in the final list."""
+    failed = (one for one in sent(applications.requests(table, name)) if not one.is_ok)
+    values = [one.invoke.value for one in failed if applications.how_it_failed(one) == how]
+    listed = observations.final_list(table, name)
+    if listed is None or application_ledger.fates(table, name).hidden:
+        return FailedRequests(len(values))
+    if listed.asked is not None and not all(value in listed.asked for value in values):
+        return FailedRequests(len(values))
+    return FailedRequests(len(values), sum(1 for value in values if value in listed.values))
 
 
 def _planned_failovers(table: Table, outages: list[ApplicationOutage]) -> list[PlannedFailover]:

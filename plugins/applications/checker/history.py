@@ -7,7 +7,7 @@ from onethrone.checker.live.recovery_conditions import (
 )
 from onethrone.checker.model.extensions import HistoryExtension, RunKeys
 from onethrone.checker.model.op_types import ClientOpType
-from onethrone.plugins.applications.checker import gaps, watch
+from onethrone.plugins.applications.checker import arrival_watch, gaps, watch
 from onethrone.plugins.applications.checker.ops import (
     APPLICATION_LIST,
     APPLICATION_READ,
@@ -23,5 +23,6 @@ EXTENSIONS: tuple[HistoryExtension, ...] = (
     ClientOpType(APPLICATION_LIST),
     RecoveryRule(short_rests),
     *gaps.RULES,
+    RecoveryRule(arrival_watch.ArrivalCondition),
     RecoveryRule(watch.ApplicationsCondition),
 )

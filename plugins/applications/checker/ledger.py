@@ -1,167 +1,199 @@
-"""Enters the writes to the user's applications into the ledger, with the proven cause of each loss.
+"""Enters the writes to the user's applications into the ledger, given the lists that were read during the run.
 
-We cannot see what an application sends to the cluster. So the only evidence is what became of the writes that
-Onethrone's own clients sent to the same leader. Servers replicate in order, and a failover loses only the last writes:
+A write that the latest list lacks is one of these:
 
-    our writes to n1          kept        kept       lost       lost    | n1 is replaced
-    missing from its list            a          b          c          d |
+    never arrived   it is waiting in a stall that did not end (`plugins.applications.checker.delivery`)
+    hidden          the list may be capped (`plugins.applications.checker.caps`), or nobody looked the value up
+    pending         it may only be late, or the list may be stale
+    lost            none of the above. `plugins.applications.checker.loss_causes` says who lost it
 
-    a   the application's loss: n1 would have kept the write, as it kept a later one
-    c   the cluster's loss, provided that the application could reach n1 and no other leader
-    b   cause unknown, and the same for d
+The ledger has the first three as "unverified". The same rules apply whether or not the run reached its final list.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Sequence
-from itertools import pairwise
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
-from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
-from onethrone.checker.facts.intervals import ALWAYS, NEVER, Intervals, union
+import msgspec
+
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model import ledger
 from onethrone.checker.model.ledger import Account, Write
-from onethrone.checker.violations import client_writes
-from onethrone.plugins.applications.checker import recovery_rules as rules
+from onethrone.plugins.applications.checker import caps, delivery, loss_causes
 from onethrone.plugins.applications.checker import requests as applications
-from onethrone.plugins.applications.checker.ops import (
-    APPLICATION_WRITE,
-)
-from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
-from onethrone.plugins.applications.checker.requests import FinalList
+from onethrone.plugins.applications.checker.delivery import DeliveryGap
+from onethrone.plugins.applications.checker.loss_causes import APPLICATION
+from onethrone.plugins.applications.checker.observations import ListObservation, series
 from onethrone.plugins.applications.checker.run_part import applications_of
 
-APPLICATION: Final = "application"
-"""The cause of a loss that provably happened outside the cluster."""
-SAME_TIME_NS: Final = 1_000_000_000
-"""Writes that are at most this far apart count as written at the same time. The built-in clients write more often."""
-NEAR_FAULT_NS: Final = 3_000_000_000
-"""A gap in a list that begins or ends this close to a fault may be due to that fault, and not to paging."""
-PAGE_MULTIPLE: Final = 50
-"""Page sizes are usually a multiple of this number, or a power of two."""
+STALE_NS: Final = 15_000_000_000
+"""How long a value that was listed may be missing only because a replica or a cache is stale."""
+
+
+class PendingWrite(NamedTuple):
+    """A missing write, and how much longer it may take to arrive, in ns."""
+
+    write: Write
+    left_ns: int
+
+
+@dataclass
+class WriteFates:
+    """What became of the writes to one application."""
+
+    writes: list[Write] = field(default_factory=list)
+    stalls: list[DeliveryGap] = field(default_factory=list)
+    never_arrived: list[Write] = field(default_factory=list)
+    hidden: list[Write] = field(default_factory=list)
+    pending: list[PendingWrite] = field(default_factory=list)
+    open_gap: DeliveryGap | None = None
+    """The wait for the newest writes, if it is still shorter than `max_delay_s`."""
 
 
 @derived
 def account(table: Table, name: str) -> Account:
     """Returns the record of each write that an application acknowledged or stored twice."""
-    listed = applications.final_list(table, name)
-    repeats = set(listed.repeats if listed else ())
-    writes = [
-        Write(one.invoke.value, one.invoke, one.answer or one.invoke, "unverified", is_acknowledged=one.is_ok)
+    return Account("application-writes", name, fates(table, name).writes)
+
+
+@derived
+def fates(table: Table, name: str) -> WriteFates:
+    """Decides the fate of each write to an application."""
+    lists, found = series(table, name), WriteFates()
+    for gap in delivery.gaps(table, name):
+        if gap.waited_ns <= delivery.max_delay_ns(table, name):
+            found.open_gap = None if gap.is_over else gap
+        elif not _may_be_cap(table, name, gap):
+            found.stalls.append(gap)
+    is_stalled, repeats = any(not stall.is_over for stall in found.stalls), lists.repeats()
+    for write in map(msgspec.structs.replace, delivery.acknowledged(table, name)):
+        found.writes.append(write)
+        if write.value in repeats:
+            write.fate = "duplicated"
+        elif write.value in lists.present:
+            write.fate = "found"
+        elif is_stalled and write.value > lists.newest:
+            found.never_arrived.append(write)
+        elif lists.observations and write.answer.time < lists.observations[-1].asked_at:
+            _add_missing(table, name, write, found)
+    found.writes += [
+        Write(one.invoke.value, one.invoke, one.answer or one.invoke, "duplicated", is_acknowledged=False)
         for one in applications.requests(table, name)
-        if one.invoke.f == APPLICATION_WRITE and (one.is_ok or one.invoke.value in repeats)
+        if not one.is_ok and one.invoke.value in repeats
     ]
-    if listed is not None:
-        is_complete = not _looks_paged(table, [write for write in writes if write.is_acknowledged], listed)
-        may_be_capped = has_page_size(listed)
-        for write in writes:
-            if write.value in repeats:
-                write.fate = "duplicated"
-            elif write.value in listed.values:
-                write.fate = "found"
-            elif is_complete:
-                write.fate, write.cause = "lost", _cause(table, name, write, may_be_capped)
-    return Account("application-writes", name, writes)
+    found.writes.sort(key=lambda write: write.value)
+    return found
 
 
-def has_page_size(listed: FinalList) -> bool:
-    """Returns True if a list has a length at which APIs commonly cut off their answers."""
-    count = listed.values.length_ns + len(listed.repeats)
-    return count > 0 and (count % PAGE_MULTIPLE == 0 or count.bit_count() == 1)
+def _may_be_cap(table: Table, name: str, gap: DeliveryGap) -> bool:
+    position = caps.full_from(table, name)
+    return position is not None and series(table, name).observations[position].asked_at <= gap.last.asked_at
 
 
-def _looks_paged(table: Table, acknowledged: Sequence[Write], listed: FinalList) -> bool:
-    """Returns True if an application's final list looks like one page of a longer list, and not like data loss.
+def _add_missing(table: Table, name: str, write: Write, found: WriteFates) -> None:
+    """Marks a missing write as lost, or adds it to the hidden or the pending ones."""
+    lists, position = series(table, name), caps.full_from(table, name)
+    write.cause = loss_causes.cause(table, name, write)
+    if position is not None and not _is_beyond_doubt(table, name, write):
+        # Only the lists from before the cap count.
+        complete = lists.observations[max(0, position - 2) : position]
+        was_seen_later = lists.first_seen.get(write.value, -1) >= position
+        if was_seen_later or not complete or _time_left_ns(table, name, write, complete) > 0:
+            found.hidden.append(write)
+            return
+    if not (latest := lists.latest(write.value)):
+        found.hidden.append(write)
+    elif (left_ns := _time_left_ns(table, name, write, latest)) > 0:
+        found.pending.append(PendingWrite(write, left_ns))
+    elif found.open_gap and write.value > lists.newest:
+        found.pending.append(PendingWrite(write, delivery.max_delay_ns(table, name) - found.open_gap.waited_ns))
+    else:
+        write.fate = "lost"
 
-    It looks so if it lacks the oldest or the newest writes, and has a typical page size or ends far from any fault.
-    Other writes may be missing too, because the cluster can lose writes within the page.
+
+def _is_beyond_doubt(table: Table, name: str, write: Write) -> bool:
+    """Returns True for a gap within a list whose only sign of a cap is that the last few writes are missing.
+
+    That is also how the list looks if the application keeps losing some of its writes.
     """
-    kept_at = [write.request.time for write in acknowledged if write.value in listed.values]
-    if not kept_at:
+    return write.value < series(table, name).newest and _lacks_only_last_few(table, name)
+
+
+@derived
+def _lacks_only_last_few(table: Table, name: str) -> bool:
+    lists, writes = series(table, name), delivery.acknowledged(table, name)
+    full_at = lists.observations[caps.full_from(table, name) or 0].answer.time
+    if not lists.has_polls or writes[0].value not in lists.present:
         return False
-    ends = []
-    if acknowledged[-1].request.time > kept_at[-1]:
-        ends.append(kept_at[-1])
-    if acknowledged[0].value not in listed.values:
-        ends.append(kept_at[0])
-    steps_at = rules.steps_at(table)
-    return any(has_page_size(listed) or all(abs(time - end) > NEAR_FAULT_NS for time in steps_at) for end in ends)
+    last_at = lists.observations[-1].asked_at
+    waiting = sum(1 for write in writes if write.value > lists.newest and write.answer.time < last_at)
+    return waiting < delivery.STALL_WRITES_MIN and all(gone.until < full_at for gone in lists.vanished.values())
 
 
-# ---- who lost a write ------------------------------------------------------------------------------------------------
+def _time_left_ns(table: Table, name: str, write: Write, latest: Sequence[ListObservation]) -> int:
+    """Returns how much longer a write must stay missing to be lost, given the last two observations of it."""
+    lists, last, delay_ns = series(table, name), latest[-1], delivery.max_delay_ns(table, name)
+    lacking = [one for one in latest if write.value not in one.values and one.asked_at > write.answer.time]
+    is_confirmed = last.is_final or len(lacking) > 1
+    gone = lists.vanished.get(write.value)
+    since, limit_ns = (gone.until, min(STALE_NS, delay_ns)) if gone else (write.answer.time, delay_ns)
+    # A list that has later writes is not merely stale. A loss that would fail the run still gets its full time.
+    is_passed = write.value < (lists.newest if lists.is_lookup else min(one.newest for one in latest))
+    is_ruled_out = ledger.LOST_WRITE in applications_of(table.run)[name].rules_out
+    is_explained = write.cause != APPLICATION if gone else write.cause == ledger.CLUSTER and not is_ruled_out
+    if is_confirmed and is_passed and is_explained:
+        return 0
+    left_ns = limit_ns - delivery.due_times(table, name).within(since, last.asked_at).length_ns
+    return left_ns if is_confirmed else max(1, left_ns)
 
 
-def _cause(table: Table, name: str, write: Write, may_be_capped: bool) -> str:
-    """Returns who provably lost a write. A list that `may_be_capped` proves nothing against the application."""
-    since, until = write.request.time, write.answer.time + 1
-    # A server may accept writes shortly before it reports that it leads, and for as long as its role is unknown.
-    if not client_writes.account(table).counts.is_verified or _has_unknown_roles(table, since, until):
-        return ledger.UNKNOWN
-    leaders = table.hosts("leads", since, until + ROLE_LAG_NS)
-    reachable = [host for host in leaders if _unreachable(table, name, host).gaps(since, until)]
-    if reachable and not any(_losing(table, name, host).gaps(since, until) for host in reachable):
-        return ledger.CLUSTER
-    if may_be_capped or _near_own_losses(table).touches(since, until):
-        return ledger.UNKNOWN
-    return APPLICATION if all(_kept_later_write(table, host, since, until) for host in leaders) else ledger.UNKNOWN
+# ---- what the losses mean for the run --------------------------------------------------------------------------------
 
 
-def _has_unknown_roles(table: Table, since: int, until: int) -> bool:
-    """Returns True if we do not know all leaders in a period. With groups, we do not know which group was written."""
-    return table.written is not table or table.when("booting", "assumed").may.touches(since, until)
-
-
-def _kept_later_write(table: Table, host: str, since: int, until: int) -> bool:
-    """Returns True if each time that a server led during a write, it went on to acknowledge a write that it kept."""
-    kept = _kept_spans(table, host)
-    position = bisect_left(kept, (until, 0))
-    tenures = table.when("leads", of=host).may.overlapping(since, until + ROLE_LAG_NS)
-    return position < len(kept) and all(kept[position][1] <= ended for _, ended in tenures)
-
-
-def _own_writes(table: Table, host: str) -> list[Write]:
-    """Returns the writes of Onethrone's own clients that a server acknowledged, in the order of its answers."""
-    return [one for one in client_writes.account(table).writes if one.is_acknowledged and one.answer.server == host]
-
-
-@derived
-def _kept_spans(table: Table, host: str) -> list[tuple[int, int]]:
-    """Returns when each of our own writes that a server kept was sent and acknowledged, sorted, in ns."""
-    return sorted((one.request.time, one.answer.time) for one in _own_writes(table, host) if one.fate == "found")
-
-
-@derived
-def _near_own_losses(table: Table) -> Intervals:
-    """Returns the times around our own missing writes. A cluster with a bug need not lose its writes in order."""
-    missing = (one for one in client_writes.account(table).writes if one.value in client_writes.missing(table))
-    return Intervals((one.request.time - SAME_TIME_NS, one.answer.time + SAME_TIME_NS) for one in missing)
-
-
-@derived
-def _losing(table: Table, name: str, host: str) -> Intervals:
-    """Returns when a server acknowledged and lost all of our own writes, and an application was free to reach it."""
-    losing = Intervals(
-        (earlier.answer.time, later.answer.time)
-        for earlier, later in pairwise(_own_writes(table, host))
-        if earlier.fate == later.fate == "lost" and later.request.time - earlier.answer.time <= SAME_TIME_NS
-    )
-    hosts = _senders(table, name) | {host}
-    links = union(extent.may for fact, extent in table.rows(*ON_LINKS) if {fact.host, fact.peer} <= hosts)
-    return losing - links - table.when(*ON_HOSTS, "unknown", "no-clients", "service-down", of=hosts).may
-
-
-@derived
-def _unreachable(table: Table, name: str, host: str) -> Intervals:
-    """Returns when a server certainly received nothing from an application or its proxies."""
-    drops = {fact.peer: extent.sure for fact, extent in table.rows("drops") if fact.host == host}
-    return ALWAYS - union(ALWAYS - drops.get(sender, NEVER) for sender in _senders(table, name))
-
-
-def _senders(table: Table, name: str) -> frozenset[str]:
-    """Returns the hosts through which an application's writes may travel to the cluster."""
+def exceeds_limit(table: Table, name: str, lost: Sequence[Write]) -> bool:
+    """Returns True if the loss of these writes exceeds an application's `max_lost_writes`."""
     entry = applications_of(table.run)[name]
-    if entry.behind_service:  # we do not know where it runs
-        return frozenset(table.run.ensemble)
-    return rules.proxies(table, TestedApplication(name, entry.host)) | {entry.host}
+    # A fault that deleted a server's data may lose writes although everybody behaves correctly.
+    counts_all = ledger.LOST_WRITE in entry.rules_out and not table.when("data").may
+    return sum(1 for write in lost if counts_all or write.cause == APPLICATION) > entry.max_lost_writes
+
+
+def _level(table: Table, name: str, lost: Sequence[Write]) -> str:
+    if exceeds_limit(table, name, lost):
+        return "failure"
+    causes = {write.cause for write in lost}
+    return table.run.warning_policy.level_of_warning(ledger.LOST_WRITE, causes) if lost else "accepted"
+
+
+def decisive(table: Table, name: str) -> list[PendingWrite]:
+    """Returns the pending writes whose fate can still change the result."""
+    found, lost = fates(table, name), account(table, name).with_fate("lost")
+    level = _level(table, name, lost)
+    if found.stalls or level == "failure":
+        return []
+    if found.open_gap:
+        return found.pending
+    causes = set()
+    for cause in {one.write.cause for one in found.pending}:
+        if _level(table, name, [*lost, *(one.write for one in found.pending if one.write.cause == cause)]) != level:
+            causes.add(cause)
+    if not causes and _level(table, name, [*lost, *(one.write for one in found.pending)]) != level:
+        return found.pending
+    return [one for one in found.pending if one.write.cause in causes]
+
+
+def patience_ns(table: Table, name: str) -> int:
+    """Returns how much longer to wait for missing writes at the end of a run, before asking again. 0 ends the wait."""
+    found, lists = fates(table, name), series(table, name)
+    # One fault's writes get their time together, so that the count is not cut off in the middle of them.
+    waits = [one.left_ns for one in decisive(table, name)]
+    waits = [max(wait for wait in waits if wait <= min(waits) + STALE_NS)] if waits else []
+    # The newest writes look hidden by a cap for as long as they are merely late.
+    if newest := [write for write in found.hidden if write.value > lists.newest]:
+        since = max(newest[0].answer.time, *(lists.observations[at].answer.time for at, _ in lists.arrivals[-1:]), 0)
+        waited_ns = delivery.due_times(table, name).within(since, lists.observations[-1].asked_at).length_ns
+        if not any(write.value in lists.vanished for write in found.hidden):
+            waits.append(delivery.max_delay_ns(table, name) - waited_ns)
+    return max([0, *waits])

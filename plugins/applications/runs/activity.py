@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from onethrone.checker.history import read
+from onethrone.checker.loading import load
 from onethrone.checker.model.schema import RunOp
 from onethrone.errors import UsageError
 from onethrone.harness.plan.platform import platform_traits
@@ -17,7 +19,7 @@ from onethrone.harness.systems.services import WithServices
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.harness.workloads.workers import UnusableClients
 from onethrone.plugins.applications import application_on_host, services
-from onethrone.plugins.applications.checker import run_part
+from onethrone.plugins.applications.checker import ledger, run_part
 from onethrone.plugins.applications.checker.recovery_rules import longest_proof_ns
 from onethrone.plugins.applications.checker.requests import FIRST_PROCESS
 from onethrone.plugins.applications.http_client import HttpClient, HttpRequests
@@ -28,6 +30,7 @@ from onethrone.plugins.applications.runs.program_client import ProgramClient
 from onethrone.plugins.applications.runs.traffic import ApplicationClient, ApplicationTraffic, first_values
 from onethrone.systems import ClientNotStarted, SocketLike, System
 
+ANNOUNCED_WAIT_S = 5.0
 COPY_MARGIN_S = 5.0
 """Seconds that the command which runs a second copy of a client program gets for its own start and exit."""
 _EXIT_ADVICE = (
@@ -132,7 +135,8 @@ class ApplicationActivity(Activity):
 
         def finish(traffic: ApplicationTraffic) -> None:
             traffic.drain(is_patient=is_complete)
-            if is_complete and (problem := traffic.final()):
+            max_delay_s = run_part.applications_of(context.run_op)[traffic.name].max_delay_s
+            if is_complete and (problem := traffic.final(max_delay_s, partial(_patience_s, context, traffic.name))):
                 context.progress.log(f"the application {traffic.name} did not list its values: {problem}")
             context.progress.log(traffic.describe())
 
@@ -156,6 +160,14 @@ def _describe_application(application: ApplicationPlan) -> Iterator[str]:
             yield f"  {verb} with: {request}"
     if application.kind == "http" and not application.list:
         yield "  measures only downtime; counting lost and duplicate writes takes `write` and `list`"
+
+
+def _patience_s(context: ActivityContext, name: str) -> float:
+    """Checks the history so far, and returns how much longer to wait for the missing writes of an application."""
+    wait_s = ledger.patience_ns(load(read(context.recorder.path)), name) / 1e9
+    if wait_s >= ANNOUNCED_WAIT_S:
+        context.progress.announce(f"waiting up to {wait_s:.0f} s for late writes to {name} (max_delay_s)")
+    return wait_s
 
 
 def _for_each(applications: Iterable[ApplicationTraffic], action: Callable[[ApplicationTraffic], None]) -> None:

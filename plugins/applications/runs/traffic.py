@@ -1,8 +1,8 @@
 """Sends steady traffic to the user's application, and reads its values back (docs/applications.md).
 
-    start     sends requests at an even rate, whether or not the earlier ones have been answered
+    start     sends requests at an even rate, whether or not the earlier ones have been answered, and polls the list
     stop      stops sending, and waits for the requests in flight
-    final     lists the values until the list stops changing
+    final     waits for late writes, and reads the final list (`plugins.applications.runs.lists`)
 
 The rules:
 
@@ -18,15 +18,16 @@ import logging
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.workloads.operations import ClientOperations, describe_outcomes, outcome_of, ranges
+from onethrone.harness.workloads.operations import ClientOperations, describe_outcomes, outcome_of
 from onethrone.harness.workloads.workers import Turns
-from onethrone.plugins.applications.checker.ops import APPLICATION_LIST, APPLICATION_READ, APPLICATION_WRITE
+from onethrone.plugins.applications.checker.ops import APPLICATION_READ, APPLICATION_WRITE
 from onethrone.plugins.applications.checker.requests import NOT_SENT
-from onethrone.systems import ClientError, OperationFailed, OutcomeUnknown
+from onethrone.plugins.applications.runs.lists import ListReader, LookUp
+from onethrone.systems import ClientError, OperationFailed
 
 LOG = logging.getLogger("onethrone.application")
 
@@ -35,12 +36,9 @@ BATCH_WRITES, BATCH_S = 120, 8.0
 """The size of the first batch of writes, which exceeds the usual page sizes, and the longest time that it may take."""
 BATCH_IN_FLIGHT = 4
 RETRY_PAUSE_S = 0.5
-LIST_S = 30.0
-"""The timeout of one attempt to list all values."""
-STABLE_S, PATIENCE_S = 2.0, 15.0
-"""How long a list must stay the same before it is accepted: if it is complete, and if it lacks acknowledged values."""
-FINAL_S = 60.0
-"""Maximum number of seconds for the final list."""
+FIRST_POLL_S, POLL_MARGIN_S = 5.0, 0.25
+"""How long a client program's writes wait for its first list, and for a later one beyond twice the usual time."""
+JOIN_S = 30.0
 
 
 class ApplicationClient(Protocol):
@@ -85,6 +83,7 @@ class ApplicationTraffic:
         writes: False if the application only gets requests that change nothing.
         lists: Whether the application can list its values.
         first: The first value to write.
+        look_up: Replaces the list, for an application that cannot list everything.
     """
 
     def __init__(
@@ -97,6 +96,7 @@ class ApplicationTraffic:
         writes: bool,
         lists: bool,
         first: int,
+        look_up: LookUp | None = None,
     ) -> None:
         self.name = name
         self.errors: list[str] = []
@@ -105,8 +105,9 @@ class ApplicationTraffic:
         self._operations = operations
         self._period_s = 1 / rate_per_s
         self._writes = writes
-        self._lists = lists
-        self._first = self._next = first
+        self._lists = ListReader(name, operations, client.list_values, look_up) if lists else None
+        self._poller: threading.Thread | None = None
+        self._next = first
         self._acknowledged: set[int] = set()
         self._outcomes: Counter[str] = Counter()
         self._in_flight = 0
@@ -161,10 +162,12 @@ class ApplicationTraffic:
         with self._changed:
             self._changed.notify_all()
         if self._sender:
-            self._sender.join(LIST_S)
+            self._sender.join(JOIN_S)
 
     def drain(self, *, is_patient: bool) -> None:
         """Ends the requests in flight after `stop`. With `is_patient`, they first get time to finish."""
+        if self._lists:
+            self._lists.discard_poll()
         if is_patient and self._await_in_flight(0, time.monotonic() + self._client.finish_s + RETRY_PAUSE_S):
             return
         self._client.abandon()
@@ -177,7 +180,30 @@ class ApplicationTraffic:
             with self._changed:
                 self._changed.wait_for(lambda: stop.is_set() or self._in_flight < self._client.in_flight_max)
             if not stop.is_set():
+                self._poll_if_due()
+            if not stop.is_set():
                 self._send_in_background()
+
+    def _poll_if_due(self) -> None:
+        """Starts to read the list in a new thread, if it is time for that."""
+        lists = self._lists
+        if lists is None or (self._poller and self._poller.is_alive()) or not lists.is_due:
+            return
+        usual_s = lists.usual_s
+        self._poller = threading.Thread(target=self._guarded, args=(lists.poll,), daemon=True)
+        self._poller.start()
+        if self._client.in_flight_max == 1:
+            # A write that queued behind an ordinary list would look like downtime. But if the list hangs, the program
+            # is down, and only a write that hangs behind it records that.
+            self._poller.join(FIRST_POLL_S if usual_s is None else 2 * usual_s + POLL_MARGIN_S)
+
+    def _guarded(self, request: Callable[[], object]) -> None:
+        """Makes a request. A bug of ours must make the run inconclusive, and not just end the thread."""
+        try:
+            request()
+        except Exception as error:
+            LOG.exception("a request to %s crashed", self.name)
+            self.errors[:] = [f"a request to {self.name}: {describe_unexpected(error)}"]
 
     def _await_in_flight(self, count: int, deadline: float) -> bool:
         """Waits until at most `count` requests are in flight. Returns False at `deadline`, by `time.monotonic`."""
@@ -190,10 +216,7 @@ class ApplicationTraffic:
 
         def send() -> None:
             try:
-                self._send()
-            except Exception as error:  # a bug of ours must make the run inconclusive, and not just end this thread
-                LOG.exception("a request to %s crashed", self.name)
-                self.errors[:] = [f"a request to {self.name}: {describe_unexpected(error)}"]
+                self._guarded(self._send)
             finally:
                 with self._changed:
                     self._in_flight -= 1
@@ -208,6 +231,8 @@ class ApplicationTraffic:
         with self._changed:
             value = self._next if self._writes else None
             self._next += 1
+        if self._lists and value:
+            self._lists.note_sent(value)
         f = APPLICATION_WRITE if self._writes else APPLICATION_READ
         invocation = self._operations.invoke(f, value, None, via=self.name)
         failure: ClientError | None = None
@@ -223,59 +248,15 @@ class ApplicationTraffic:
             self._outcomes[outcome] += 1
             if value and not failure:
                 self._acknowledged.add(value)
+        if self._lists and value and not failure:
+            self._lists.note_acknowledged(value)
         return failure
 
     # ---- after the faults ----
 
-    def final(self) -> str | None:
-        """Reads the application's stored values after the traffic has ended, and records them in the history.
-
-        Returns an error message if that fails. Returns None on success, or if the application cannot list its values.
-        """
-        if not self._lists:
-            return None
-        invocation = self._operations.invoke(APPLICATION_LIST, None, None, via=self.name)
-        try:
-            listed = self._stable_list()
-        except ClientError as error:
-            self._operations.complete(invocation, "info", None, str(error))
-            return str(error)
-        repeats = sorted(value for value, count in listed.items() if count > 1)
-        self._operations.complete(invocation, "ok", {"values": ranges(listed), "repeats": repeats})
-        return None
-
-    def _stable_list(self) -> Counter[int]:
-        """Polls the application's list until it stops changing, and returns how often each value is in it.
-
-        Raises `ClientError` if there is no stable list within `FINAL_S`. An application may apply writes from a queue,
-        or list them from a replica or a cache. So a list that lacks values has to stay the same for longer than one
-        that is complete.
-        """
-        deadline = time.monotonic() + FINAL_S
-        previous, same_since = None, 0.0
-        problem: ClientError = OutcomeUnknown("there was no time left")
-        while (left_s := deadline - time.monotonic()) > 0:
-            asked_at = time.monotonic()
-            try:
-                listed = self._list(min(LIST_S, left_s), is_final=True)
-            except ClientError as error:
-                problem = error
-            else:
-                problem = OutcomeUnknown(f"the list was still changing after {FINAL_S:g} s")
-                if listed != previous:
-                    previous, same_since = listed, time.monotonic()
-                elif asked_at - same_since >= (PATIENCE_S if self._acknowledged - listed.keys() else STABLE_S):
-                    return listed
-            time.sleep(STABLE_S / 2)
-        raise problem
-
-    def _list(self, timeout_s: float, *, is_final: bool = False) -> Counter[int]:
-        """Returns how often the application lists each value of this run. Raises `ClientError`."""
-        try:
-            listed = self._client.list_values(timeout_s, is_final=is_final)
-        except (HarnessError, UsageError) as error:
-            raise OperationFailed(f"{NOT_SENT}{error}") from None
-        return Counter(value for value in listed if self._first <= value < self._next)
+    def final(self, max_delay_s: float, patience_s: Callable[[], float]) -> str | None:
+        """Records the final list, if the application can list its values. See `ListReader.final`."""
+        return self._lists.final(max_delay_s, patience_s) if self._lists else None
 
     def describe(self) -> str:
         """Returns a log line that counts the requests by outcome."""

@@ -1,0 +1,204 @@
+"""Works out who lost a write to an application (docs/checking.md, "Lost writes").
+
+We cannot see what an application sends to the cluster. The evidence is what became of the writes that Onethrone's own
+clients sent to the same leader. Servers replicate in order, and a failover loses only the last writes:
+
+    our writes to n1          kept        kept       lost       lost    | n1 is replaced
+    missing from its list            a          b          c          d |
+
+    a   the application's loss: n1 would have kept the write, as it kept a later one
+    c   the cluster's loss, if the write was listed for a while, or the application could reach no other leader
+    b   cause unknown, and the same for d
+
+A queue stores a write some time after acknowledging it. So the application is only blamed if nothing else could have
+lost the write between its request and the arrival of a later write.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from itertools import pairwise
+from statistics import median_low
+from typing import Final
+
+from onethrone.checker.facts.conditions import leaders
+from onethrone.checker.facts.fact import ON_HOSTS, ON_LINKS
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, union
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.model import ledger
+from onethrone.checker.model.ledger import Write
+from onethrone.checker.violations import client_writes
+from onethrone.plugins.applications.checker import delivery
+from onethrone.plugins.applications.checker.observations import series
+from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS
+
+APPLICATION: Final = "application"
+"""The cause of a loss that provably happened outside the cluster."""
+SAME_TIME_NS: Final = 1_000_000_000
+"""Writes that are at most this far apart count as written at the same time. The built-in clients write more often."""
+CATCH_UP_NS: Final = 10_000_000_000
+"""How long after a fault a replica may still lag, if our own writes do not show it."""
+
+
+def cause(table: Table, name: str, write: Write) -> str:
+    """Returns who provably lost a write that is missing from an application's list."""
+    if table.written is not table:  # with groups, we do not know which one was written
+        return ledger.UNKNOWN
+    since, until = write.request.time, _stored_by(table, name, write)
+    if _went_to_losing_leader(table, name, write) or _was_rolled_back(table, name, write):
+        return ledger.CLUSTER
+    gone = series(table, name).vanished.get(write.value)
+    held_until = max(until, gone.until) if gone else until
+    if _at_risk(table, name).overlapping(since, until) or _wipes(table, name).overlapping(since, held_until):
+        return ledger.UNKNOWN
+    if gone and not _is_verified(table) and _at_risk(table, name).touches(gone.since - CATCH_UP_NS, gone.until):
+        return ledger.UNKNOWN  # the new leader may have lost old data, too
+    return APPLICATION
+
+
+def _is_verified(table: Table) -> bool:
+    return client_writes.account(table).counts.is_verified
+
+
+# ---- when it was stored ----------------------------------------------------------------------------------------------
+
+
+def _stored_by(table: Table, name: str, write: Write) -> int:
+    """Returns by when the application had stored a write, or had passed over it and stored a later one, in ns."""
+    lists, kept = series(table, name), _kept(table, name)
+    if not lists.has_polls:
+        return write.answer.time + 1
+    # Workers that run side by side finish in any order, so the later write must be later by more than a job takes.
+    later_at = write.answer.time + 2 * _usual_delay_ns(table, name)
+    position = bisect_left(kept, later_at, key=lambda one: one.request.time)
+    passed_at = lists.seen_at(kept[position].value) if position < len(kept) else lists.observations[-1].asked_at
+    return max(passed_at, lists.seen_at(write.value)) if write.value in lists.first_seen else passed_at
+
+
+@derived
+def _kept(table: Table, name: str) -> list[Write]:
+    present = series(table, name).present
+    return [write for write in delivery.acknowledged(table, name) if write.value in present]
+
+
+@derived
+def _usual_delay_ns(table: Table, name: str) -> int:
+    """Returns for how long a write is typically seen to be missing before it arrives. It is 0 without a slow queue."""
+    lists = series(table, name)
+    delays = [
+        lists.observations[position - 1].asked_at - write.answer.time
+        for write in _kept(table, name)
+        if (position := lists.first_seen[write.value])
+    ]
+    return max(0, median_low(delays or [0]))
+
+
+# ---- what else may have lost it --------------------------------------------------------------------------------------
+
+
+@derived
+def _wipes(table: Table, name: str) -> Intervals:
+    """Returns when our own faults may have destroyed the contents of a queue, a cache or a server's disk."""
+    killed = table.when("down", "unknown", of=delivery.holders(table, name))
+    # What an application acknowledges while its queue is down was never in that queue.
+    instants = Intervals((since, since + SAME_TIME_NS) for since, _ in killed.may)
+    return instants | (killed.may - killed.sure) | table.when("data").may
+
+
+@derived
+def _at_risk(table: Table, name: str) -> Intervals:
+    """Returns when a server within an application's reach may have accepted a write, and then lost it."""
+    times = []
+    for host in table.run.ensemble:
+        tails = Intervals(_unsafe_tail(table, host, *tenure) for tenure in table.when("leads", of=host).may)
+        risky = tails | table.when("booting", "assumed", of=host).may | _near_own_losses(table, host)
+        times.append(risky - delivery.unreachable(table, name, host) - table.when("down", "paused", of=host).sure)
+    return union([*times, _near_own_losses(table, None)])
+
+
+def _unsafe_tail(table: Table, host: str, since: int, until: int) -> Span:
+    """Returns the last part of a server's time as the leader, whose writes it is not known to have kept."""
+    last_at = min(table.stopping_at, table.shutdown_at) - 1
+    if since <= last_at < until and leaders(table).at(last_at) == {host}:
+        return until, until
+    earliest = since - ROLE_LAG_NS  # a server may accept writes shortly before it reports that it leads
+    if _is_verified(table):
+        kept = _kept_spans(table, host)
+        position = bisect_left(kept, (until, 0))
+        return max([earliest, *(sent_at for _, sent_at in kept[max(0, position - 1) : position])]), until
+    lagging = _replicas_may_lag(table).overlapping(min(until, last_at) - 1, until)
+    return max(earliest, min([until, last_at, *(start for start, _ in lagging)]) - ROLE_LAG_NS), until
+
+
+@derived
+def _replicas_may_lag(table: Table) -> Intervals:
+    """Returns the times during and shortly after the faults on the members, and on the links between them."""
+    members = frozenset(table.run.ensemble)
+    links = [extent.may for fact, extent in table.rows(*ON_LINKS) if {fact.host, fact.peer} <= members]
+    faults = union([*links, table.when(*ON_HOSTS, "unknown", of=members).may])
+    return Intervals((since, min(FOREVER, until + CATCH_UP_NS)) for since, until in faults)
+
+
+def _own_writes(table: Table, host: str | None) -> list[Write]:
+    """Returns the writes of Onethrone's own clients that a server acknowledged, in the order of its answers."""
+    return [one for one in client_writes.account(table).writes if one.is_acknowledged and one.answer.server == host]
+
+
+@derived
+def _kept_spans(table: Table, host: str) -> list[Span]:
+    """Returns when each of our own writes that a server kept was acknowledged and when it was sent, sorted, in ns."""
+    return sorted((one.answer.time, one.request.time) for one in _own_writes(table, host) if one.fate == "found")
+
+
+@derived
+def _near_own_losses(table: Table, host: str | None) -> Intervals:
+    """Returns the times around our own missing writes to a server, or with None, around those that were routed.
+
+    A cluster with a bug need not lose its writes in order.
+    """
+    missing = (one for one in _own_writes(table, host) if one.value in client_writes.missing(table))
+    return Intervals((one.request.time - SAME_TIME_NS, one.answer.time + SAME_TIME_NS) for one in missing)
+
+
+# ---- proof against the cluster ---------------------------------------------------------------------------------------
+
+
+def _went_to_losing_leader(table: Table, name: str, write: Write) -> bool:
+    """Returns True if every leader that a write could reach was losing our own writes."""
+    since, until = write.request.time, write.answer.time + 1
+    if table.when("booting", "assumed").may.touches(since, until):  # we do not know all leaders
+        return False
+    leading = table.hosts("leads", since, until + ROLE_LAG_NS)
+    reachable = [host for host in leading if delivery.unreachable(table, name, host).gaps(since, until)]
+    return bool(reachable) and not any(_losing(table, name, host).gaps(since, until) for host in reachable)
+
+
+def _was_rolled_back(table: Table, name: str, write: Write) -> bool:
+    return _rollbacks(table, name).touches(write.request.time, write.answer.time)
+
+
+@derived
+def _rollbacks(table: Table, name: str) -> Intervals:
+    """Returns when the writes were sent that appeared while a leader in reach was losing ours, and vanished later."""
+    lists, hosts = series(table, name), table.run.ensemble
+    losing = union(_near_own_losses(table, host) - delivery.unreachable(table, name, host) for host in hosts)
+    spans = [
+        (write.request.time, write.answer.time + 1)
+        for write in delivery.acknowledged(table, name)
+        if write.value in lists.vanished and losing.touches(write.request.time, lists.seen_at(write.value))
+    ]
+    # The last writes before a rollback fall between two polls, so they were never seen.
+    return Intervals(spans) | (Intervals((until, until + 2 * SAME_TIME_NS) for _, until in spans) & losing)
+
+
+@derived
+def _losing(table: Table, name: str, host: str) -> Intervals:
+    """Returns when a server acknowledged and lost all of our own writes, and an application was free to reach it."""
+    losing = Intervals(
+        (earlier.answer.time, later.answer.time)
+        for earlier, later in pairwise(_own_writes(table, host))
+        if earlier.fate == later.fate == "lost" and later.request.time - earlier.answer.time <= SAME_TIME_NS
+    )
+    hosts = delivery.senders(table, name) | {host}
+    links = union(extent.may for fact, extent in table.rows(*ON_LINKS) if {fact.host, fact.peer} <= hosts)
+    return losing - links - table.when(*ON_HOSTS, "unknown", "no-clients", "service-down", of=hosts).may
