@@ -10,8 +10,7 @@ from onethrone.systems import Ensemble, System
 
 
 def _add(system: System, plan: Plan, ensemble: Ensemble, pod_names: PodNames) -> System:
-    applications = applications_of(plan)
-    return with_applications(system, applications, ensemble, pod_names()) if applications else system
+    return with_applications(system, plan, ensemble, pod_names()) if applications_of(plan) else system
 
 
 SERVICES = ExtraServices(_add)

@@ -30,7 +30,7 @@ class ApplicationPlanRules(PlanRules):
 
     def wrap_system(self, plan: Plan, system: System, ensemble: Ensemble) -> System:
         in_pods = platform_traits(plan).provides_hosts
-        return with_applications(system, applications_of(plan), ensemble, {} if in_pods else None)
+        return with_applications(system, plan, ensemble, {} if in_pods else None)
 
     def time_limit_s(self, plan: Plan, system: System) -> float | None:
         if not applications_of(plan) or plan.nemesis.faults or plan.nemesis.scenarios:

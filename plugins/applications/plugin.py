@@ -52,8 +52,8 @@ _TRUST = KeyTrust(
         "applications.files.*": "this file or folder is sent from this machine to the application's host",
         "applications.pypi": "pip may run the build scripts of this package and its dependencies on this machine",
         **dict.fromkeys(
-            ("applications.write", "applications.list", "applications.read"),
-            "this request is sent to the cluster, along with the value of any environment variable that it names",
+            ("applications.write", "applications.list", "applications.lookup", "applications.read"),
+            "this request is sent to the cluster, with the value of any environment or .env variable that it names",
         ),
     },
 )

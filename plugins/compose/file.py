@@ -79,6 +79,22 @@ def read(path: Path, settings: Mapping[str, str] | None = None) -> Project:
         raise UsageError("the file's values are nested too deeply", where=str(path)) from None
 
 
+def variable(project: Project, name: str) -> str | None:
+    """Returns a variable's value from the settings, the environment or `.env`, in that order. Raises UsageError."""
+    header = project.copy.header
+    known = {**project.secrets, **os.environ, **header.settings}
+    if name in known or not os.path.isfile(header.origin):
+        return known.get(name)
+    # No run saves `.env`, so a copy reads the one next to its original, as it does for its secrets.
+    return _variables_of(header.origin, tuple(header.settings.items()), frozenset(os.environ.items())).get(name)
+
+
+@functools.lru_cache(maxsize=16)
+def _variables_of(origin: str, settings: tuple[tuple[str, str], ...], *_: object) -> Mapping[str, str]:
+    """Returns the variables that Compose has for an original file. The extra arguments only serve as cache keys."""
+    return config.load(Path(origin), dict(settings)).variables
+
+
 def export_secrets(project: Project) -> None:
     """Exports the project's secrets to child processes, so that they can read its copy without the original."""
     if project.secrets:

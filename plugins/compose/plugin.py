@@ -35,10 +35,10 @@ def _activity() -> type[Activity]:
     return ComposeActivity
 
 
-def _published_ports() -> object:
-    from onethrone.plugins.compose.applications import PUBLISHED_PORTS
+def _project_offer() -> object:
+    from onethrone.plugins.compose.applications import PROJECT_OFFER
 
-    return PUBLISHED_PORTS
+    return PROJECT_OFFER
 
 
 def _file_kind() -> object:
@@ -86,7 +86,7 @@ PLUGIN = Plugin(
     campaigns=(Campaigning(planning=_campaign_planning),),
     offers=(
         Offer("onethrone system", "compose", _file_kind),
-        Offer("applications", "compose", _published_ports),
+        Offer("applications", "compose", _project_offer),
     ),
     system_loaders=(
         SystemLoader(

@@ -46,6 +46,10 @@ class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """How many writes the application itself may lose. With `rules_out`, all lost writes count."""
     max_delay_s: Seconds = MAX_DELAY_S
     """How long an acknowledged write may take to reach the list, while a working leader is within reach."""
+    lookup: Literal["", "value", "id"] = ""
+    """What it looks single values up by, if it has no whole list. Only an acknowledged write has an id."""
+    counts_duplicates: bool = True
+    """False if its lookups cannot show that a value is stored twice."""
     behind_service: bool = False
     """Whether it runs in the user's own pods, behind a Kubernetes Service. `host` then only sends the requests, and
     says nothing about which servers the application can reach."""

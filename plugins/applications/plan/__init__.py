@@ -2,5 +2,5 @@
 
 schema, options, checks   an application's keys, from a plan or from --application
 files, saved              its files, and their copies in a run
-hosts, published_ports    its own host, and the ports that the system publishes
+hosts, project            its own host, and the ports and variables of the system's project
 """

@@ -21,7 +21,6 @@ from urllib.parse import urlsplit
 import jmespath
 from msgspec.structs import replace
 
-from onethrone.extension import offered, offers_to
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.plan.platform import platform_traits
 from onethrone.harness.plan.schema import Plan, all_hosts, hosts_of_services
@@ -29,13 +28,15 @@ from onethrone.harness.systems import registry, services
 from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range
 from onethrone.plugins.applications.checker.run_part import ruled_out
-from onethrone.plugins.applications.http_client import VALUE, HttpRequest
-from onethrone.plugins.applications.plan.published_ports import PublishedPorts
+from onethrone.plugins.applications.plan import project
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, DEFAULT_NAME, ApplicationPlan, applications_of
+from onethrone.plugins.applications.web.lookups import ID
+from onethrone.plugins.applications.web.pages import CURSOR, OFFSET, PAGE
+from onethrone.plugins.applications.web.transport import VALUE, HttpRequest
 from onethrone.plugins.system_files.programs import pypi_programs
 
 APPLICATIONS_MAX = 16
-REQUESTS = ("write", "list", "read")
+REQUESTS = ("write", "list", "lookup", "read")
 
 _NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,62}", re.ASCII)
 _RESERVED_NAMES = ("controller", "nemesis", CLIENT_HOST)
@@ -45,16 +46,23 @@ _METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "QUERY")
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _VARIABLE_WITH_MODIFIER = re.compile(r"\$\{(\w+):?[-?+=][^}]*\}")
 _NEEDS = {
-    "body": "write",
+    "body": "write read",
+    "success": "write read",
+    "list_body": "list",
+    "lookup": "write",
+    "lookup_body": "lookup",
+    "found": "lookup",
     "list": "write",
-    "values": "list",
+    "values": "list lookup",
     "next_page": "list",
     "upload": "command",
     "pypi": "command",
     "env": "command",
     "restart": "command",
 }
-"""The keys that have no effect without another key."""
+"""The keys that have no effect without one of some other keys."""
+_PLACES = {VALUE: ("write", "lookup"), ID: ("lookup",), CURSOR: ("list",), PAGE: ("list",), OFFSET: ("list",)}
+"""The requests in which each placeholder is replaced."""
 
 
 # ---- defaults --------------------------------------------------------------------------------------------------------
@@ -68,7 +76,7 @@ def completed(plan: Plan) -> Plan:
     if not applications_of(plan):
         return plan
     try:
-        taken, published = _names_in_system(plan), _published_ports(plan)
+        taken, published = _names_in_system(plan), project.published_ports(plan)
     except UsageError:
         return plan
     if any(list(own_problems(application)) for application in applications_of(plan)):
@@ -108,19 +116,6 @@ def _names_in_system(plan: Plan) -> list[str]:
     return list(dict.fromkeys([*hosts_of_services(plan), *all_hosts(plan)]))
 
 
-def _published_ports(plan: Plan) -> dict[int, str]:
-    """Maps each port that the plan's Compose file publishes to "SERVICE:PORT" in the lab. Raises UsageError.
-
-    The result is empty if the system has no Compose file.
-    """
-    published: dict[int, str] = {}
-    offers = offers_to("applications")
-    for plugin in registry.plugins_of(plan.system):
-        if plugin in offers:
-            published |= offered(offers[plugin], PublishedPorts).of(plan)
-    return published
-
-
 def _with_services(application: ApplicationPlan, published: Mapping[int, str]) -> ApplicationPlan:
     """Returns the application with `localhost:PORT` in its URLs replaced by the "SERVICE:PORT" from `published`.
 
@@ -134,7 +129,7 @@ def _with_services(application: ApplicationPlan, published: Mapping[int, str]) -
 
 
 def _requests(application: ApplicationPlan) -> dict[str, HttpRequest]:
-    """Maps each of the keys `write`, `list` and `read` that the application sets to its parsed HTTP request."""
+    """Maps each of the keys in `REQUESTS` that the application sets to its parsed HTTP request."""
     return {key: HttpRequest.parse(text) for key in REQUESTS if (text := getattr(application, key))}
 
 
@@ -147,13 +142,14 @@ def own_problems(application: ApplicationPlan) -> Iterator[Problem]:
     for check in (
         _combination_mistakes,
         _placeholder_mistakes,
+        _lookup_mistakes,
         _request_mistakes,
         _header_mistakes,
         _command_mistakes,
         _variable_mistakes,
     ):
         yield from (Problem("", key, message) for key, message in check(application))
-    for key in ("values", "next_page"):
+    for key in ("success", "values", "next_page", "id", "found"):
         if (expression := getattr(application, key)) and (reason := _why_not_jmespath(expression)):
             yield Problem("", key, f'{expression!r} is not a JMESPath expression such as "items[].id": {reason}')
     if application.name and not _NAME.fullmatch(application.name):
@@ -177,13 +173,13 @@ def _combination_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, s
     if application.write and application.read:
         yield "read", "cannot be combined with `write`; remove it, or describe a second application"
     for key, needed in _NEEDS.items():
-        if key in given and needed not in given:
-            yield key, f"has no effect without `{needed}`; add that key, or remove this one"
+        if key in given and given.keys().isdisjoint(needed.split()):
+            yield key, f"has no effect without `{'` or `'.join(needed.split())}`; add that key, or remove this one"
     if application.kind == "program":
         for key in ("headers", "timeout_s"):
             if key in given:
                 yield key, "applies only to HTTP requests, and a client program gets none; remove this key"
-    elif application.rules_out and not application.list:
+    elif application.rules_out and not application.lists:
         yield "rules_out", "lost and duplicate writes are counted only with `write` and `list`; add these keys"
     try:
         ruled_out(application.rules_out)
@@ -195,9 +191,35 @@ def _placeholder_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, s
     """Yields (key, message) if the placeholder for the written value is missing, or is in the wrong request."""
     if application.write and VALUE not in application.write + application.body:
         yield "write", f"the URL or `body` must contain {VALUE}, which Onethrone replaces with a unique number"
-    for key in ("list", "read"):
-        if VALUE in getattr(application, key):
-            yield key, f"only `write` and `body` can contain {VALUE}"
+    for key, request in _requests(application).items():
+        for placeholder, places in _PLACES.items():
+            if placeholder in request.url and key not in places:
+                yield key, f"only `{'` and `'.join(places)}` can contain {placeholder}"
+    listing = HttpRequest.parse(application.list, application.list_body)
+    if listing.has(CURSOR) and not application.next_page:
+        yield "list", f'{CURSOR} needs `next_page` to select it in the response, as in next_page = "next_cursor"'
+    if (listing.has(PAGE) or listing.has(OFFSET)) and not application.values:
+        yield "list", f'{PAGE} and {OFFSET} need `values` to count the records, as in values = "items[].ref"'
+
+
+def _lookup_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]]:
+    """Yields (key, message) for a lookup that cannot work, or cannot check what the user rules out."""
+    if application.id and application.lookup_key != "id":
+        yield "id", f"has no effect without {ID} in `lookup`; add it there, or remove this key"
+    if not application.lookup:
+        return
+    lookup = HttpRequest.parse(application.lookup, application.lookup_body)
+    if application.list:
+        yield "lookup", "cannot be combined with `list`; keep `list` if it returns every record"
+    if not (lookup.has(VALUE) or lookup.has(ID)):
+        yield "lookup", f"the URL or `lookup_body` must contain {VALUE}, or {ID} for the id that `write` returns"
+    if lookup.method == "HEAD":
+        yield "lookup", "must return the record; use GET instead of HEAD"
+    if application.found and application.values:
+        yield "found", "cannot be combined with `values`; remove one of them"
+    if not application.counts_duplicates and any(name.startswith("duplicate") for name in application.rules_out):
+        advice = f"use `list`, or a `lookup` that searches for {VALUE}, with `values` to select the matches"
+        yield "rules_out", f"a lookup of one record cannot find duplicates; {advice}"
 
 
 def _request_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]]:
@@ -271,15 +293,13 @@ def _command_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str |
 
 
 def _variable_mistakes(application: ApplicationPlan) -> Iterator[tuple[str, str]]:
-    """Yields (key, message) for each `${NAME}` that is not set in the environment, or that has a shell modifier."""
+    """Yields (key, message) for each `${NAME}` that is meant as a placeholder, or that has a shell modifier."""
     for key, text in application.texts_with_variables():
         if match := _VARIABLE_WITH_MODIFIER.search(text):
             yield key, f"{match[0]} is not supported; write ${{{match[1]}}}, and export that variable"
     for key, name in application.variables():
-        if name == "value":
-            yield key, f"write {VALUE} without the $, which is for environment variables"
-        elif name not in os.environ:
-            yield key, f"the environment variable {name} is not set; export it first"
+        if f"{{{name}}}" in _PLACES:
+            yield key, f"write {{{name}}} without the $, which is for environment variables"
 
 
 def _why_not_jmespath(expression: str) -> str | None:
@@ -315,7 +335,7 @@ def problems_of_each(plan: Plan) -> list[list[Problem]]:
     if reason := _why_no_applications(plan):
         return [[Problem("", "", reason)]]
     with contextlib.suppress(UsageError):  # reported as a problem of the system or its hosts
-        names, published = _names_in_system(plan), _published_ports(plan)
+        names, published = _names_in_system(plan), project.published_ports(plan)
         for index, application in enumerate(applications):
             result[index] += _name_problems(application, [other.title for other in applications[:index]], names)
             if platform_traits(plan).provides_hosts:
@@ -323,6 +343,7 @@ def problems_of_each(plan: Plan) -> list[list[Problem]]:
             else:
                 result[index] += _host_problems(application, names, published)
             result[index] += _missing_files(application)
+            result[index] += _unset_variables(application, plan)
     return result
 
 
@@ -384,6 +405,14 @@ def _service_problems(application: ApplicationPlan) -> Iterator[Problem]:
         if request.host in _LOCAL_HOSTS and not application.command:
             advice = "name a Service instead, as in http://shop:8080/orders"
             yield Problem("", key, f"requests come from a pod, which cannot reach your {request.host}; {advice}")
+
+
+def _unset_variables(application: ApplicationPlan, plan: Plan) -> Iterator[Problem]:
+    """Yields a problem for each `${NAME}` that has no value."""
+    for key, name in application.variables():
+        if project.variable(plan, name) is None:
+            advice = "export it first, or put it into the .env next to your Compose file"
+            yield Problem("", key, f"the environment variable {name} is not set; {advice}")
 
 
 def _missing_files(application: ApplicationPlan) -> Iterator[Problem]:

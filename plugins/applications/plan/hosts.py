@@ -11,9 +11,8 @@ the command there, with variables that say where the cluster is. For Redis with 
 from __future__ import annotations
 
 import json
-import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -24,6 +23,7 @@ from onethrone.harness.plan.schema import Plan, hosts_of_services
 from onethrone.harness.systems.services import WithMoreServices, host_of, service
 from onethrone.harness.util import masking
 from onethrone.plugins.applications import application_on_host
+from onethrone.plugins.applications.plan import project
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, VARIABLE, ApplicationPlan, applications_of
 from onethrone.plugins.applications.spec_part import as_application
 from onethrone.plugins.system_files import commands_on_host
@@ -42,15 +42,14 @@ def hosts_of_applications(plan: Plan) -> dict[str, str]:
     return {one.title: hosts.get(one.service, one.service) for one in applications_of(plan)}
 
 
-def with_applications(
-    system: System, applications: Sequence[ApplicationPlan], ensemble: Ensemble, pods: Mapping[str, str] | None = None
-) -> System:
+def with_applications(system: System, plan: Plan, ensemble: Ensemble, pods: Mapping[str, str] | None = None) -> System:
     """Returns the system with a service for each application that has a command, or unchanged if none has one.
 
     On Kubernetes, `pods` has the DNS name of each host that has one, and the other applications share one service.
     """
+    applications = applications_of(plan)
     variables = partial(cluster_variables, system, ensemble, pods)
-    services = [_service(application, variables, ensemble) for application in applications if application.command]
+    services = [_service(plan, application, variables, ensemble) for application in applications if application.command]
     if pods is not None and not all(application.command for application in applications):
         services.append(_client_service(ensemble))
     return WithMoreServices(system, services) if services else system
@@ -63,13 +62,15 @@ def _client_service(ensemble: Ensemble) -> ServerSpec:
     return as_application(replace(spec, programs=()))
 
 
-def _service(application: ApplicationPlan, variables: Callable[[], dict[str, str]], ensemble: Ensemble) -> ServerSpec:
+def _service(
+    plan: Plan, application: ApplicationPlan, variables: Callable[[], dict[str, str]], ensemble: Ensemble
+) -> ServerSpec:
     """Returns the spec of the service that runs an application's command."""
     directory = next((node.directory for node in ensemble.nodes.values()), "")
     argv = ("python3", "-B", f"{directory}/application_on_host.py", f"{directory}/{CONFIGURATION}")
     spec = service(argv, directory, Startup(name=application.service, restart=application.restart))
     modules = [Path(str(module.__file__)) for module in (application_on_host, commands_on_host)]
-    configuration = partial(_configuration, application, variables)
+    configuration = partial(_configuration, plan, application, variables)
     return as_application(
         replace(
             spec,
@@ -97,10 +98,10 @@ def _package(requirement: str) -> Program:
     return Program(package.partition("[")[0], pypi=package, version=version, user=USER)
 
 
-def _configuration(application: ApplicationPlan, variables: Callable[[], dict[str, str]]) -> bytes:
+def _configuration(plan: Plan, application: ApplicationPlan, variables: Callable[[], dict[str, str]]) -> bytes:
     """Returns the content of `commands.json` for `application_on_host`. Raises UsageError for an unset variable."""
     ours = variables() | {"ONETHRONE_NAME": application.title}
-    theirs = {name: with_variables(value, ours) for name, value in application.env.items()}
+    theirs = {name: with_variables(plan, value, ours) for name, value in application.env.items()}
     configuration = {
         "start": application.command,
         "user": USER,
@@ -143,8 +144,8 @@ def _endpoints(ports: Mapping[str, int], pods: Mapping[str, str] | None) -> str:
     return ",".join(f"{host}:{port}" if port else host for host, port in ports.items())
 
 
-def with_variables(text: str, ours: Mapping[str, str] | None = None) -> str:
-    """Returns the text with each `${NAME}` replaced by that environment variable. Raises UsageError if it is unset.
+def with_variables(plan: Plan, text: str, ours: Mapping[str, str] | None = None) -> str:
+    """Returns the text with each `${NAME}` replaced by its `project.variable`. Raises UsageError if it is unset.
 
     Each value is registered as a secret, so that it is masked in the run's results. The variables in `ours` take
     precedence, and are not secret.
@@ -153,7 +154,7 @@ def with_variables(text: str, ours: Mapping[str, str] | None = None) -> str:
     def value_of(match: re.Match[str]) -> str:
         if ours and match[1] in ours:
             return ours[match[1]]
-        if (value := os.environ.get(match[1])) is None:
+        if (value := project.variable(plan, match[1])) is None:
             raise UsageError(
                 f"the application uses {match[0]}, which is not set",
                 remedy=f"Run `export {match[1]}=...` in the shell that starts Onethrone.",

@@ -148,5 +148,7 @@ def notices(applications: Applications | None) -> Iterator[Text]:
             yield Message(
                 f"copying {names} to the application {application.title}; add more files with ", Option("upload")
             )
-        if application.write and not application.list:
+        if application.write and not application.lists:
             yield f"{application.title} has no `list` request, so lost and duplicate writes are not counted"
+        elif not application.counts_duplicates:
+            yield f"{application.title} looks up one record at a time, so duplicate writes are not checked"

@@ -21,7 +21,8 @@ from msgspec import Meta
 
 from onethrone.harness.plan.keys import HasParts, PlanPart
 from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S, MAX_DELAY_S, ApplicationEntry
-from onethrone.plugins.applications.http_client import HttpRequest
+from onethrone.plugins.applications.web.lookups import ID
+from onethrone.plugins.applications.web.transport import HttpRequest
 
 DEFAULT_NAME = "app"
 CLIENT_HOST = "onethrone-client"
@@ -30,6 +31,8 @@ CLIENT_HOST = "onethrone-client"
 No fault includes it, because that would not affect the application's own pods."""
 COPIES = "applications.files"
 """The folder, next to a saved plan, with the copies of the applications' files (`plugins.applications.plan.files`)."""
+REQUEST_TEXTS = ("write", "body", "list", "list_body", "lookup", "lookup_body", "read")
+"""The keys that make up the HTTP requests."""
 VARIABLE = re.compile(r"\$\{(\w+)\}")
 """A reference to an environment variable."""
 
@@ -42,13 +45,25 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     write: str = ""
     """The request that writes a value, as "METHOD URL". The URL or the body must contain `{value}`."""
     body: str = ""
-    """The body of the `write` request."""
+    """The body of the `write` or `read` request."""
+    success: str = ""
+    """A JMESPath expression that is true of a successful response to `write` or `read`. Default: no GraphQL errors."""
     list: str = ""
-    """The request that lists all values."""
+    """The request that lists all values. The URL or the body may contain `{cursor}`, `{page}` or `{offset}`."""
+    list_body: str = ""
+    """The body of the `list` request."""
+    lookup: str = ""
+    """Instead of `list`: the request that gets one record, by `{value}` or by the `{id}` that the server gave it."""
+    lookup_body: str = ""
+    """The body of the `lookup` request."""
+    id: str = ""
+    """A JMESPath expression for `{id}` in the response to `write`. Default: `id`, or the end of `Location`."""
+    found: str = ""
+    """A JMESPath expression that is true if `lookup` found a stored record. Default: it is not empty or pending."""
     values: str = ""
-    """A JMESPath expression that selects the values in the response to `list`. Default: search the whole response."""
+    """A JMESPath expression that selects the values in the response to `list` or `lookup`. Default: all of it."""
     next_page: str = ""
-    """A JMESPath expression for the URL of the next page of `list`. Default: the `Link` header, if there is one."""
+    """A JMESPath expression for the URL or `{cursor}` of the next page of `list`. Default: the `Link` header."""
     read: str = ""
     """A request that changes nothing, to use instead of `write` and `list`. Only downtime is measured."""
     headers: dict[str, str] = {}
@@ -93,6 +108,23 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
         return "http" if self.write or self.read else "program"
 
     @property
+    def lists(self) -> bool:
+        """Whether the stored values can be read back, by a list or by lookups."""
+        return self.kind == "program" or bool(self.list or self.lookup)
+
+    @property
+    def lookup_key(self) -> Literal["", "value", "id"]:
+        """What `lookup` asks for, or "" if there is no lookup."""
+        if not self.lookup:
+            return ""
+        return "id" if HttpRequest.parse(self.lookup, self.lookup_body).has(ID) else "value"
+
+    @property
+    def counts_duplicates(self) -> bool:
+        """False for a lookup that gets a single record, because a second copy would have an id of its own."""
+        return not self.lookup or (self.lookup_key == "value" and bool(self.values))
+
+    @property
     def service(self) -> str:
         """The service that gets the requests: the application itself if it has a command, or else its URL's host."""
         if self.command:
@@ -106,7 +138,7 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
 
     def texts_with_variables(self) -> Iterator[tuple[str, str]]:
         """Yields (key, text) for each setting that may contain `${NAME}`: requests, body, headers and environment."""
-        yield from ((key, getattr(self, key)) for key in ("write", "body", "list", "read"))
+        yield from ((key, getattr(self, key)) for key in REQUEST_TEXTS)
         yield from (("headers", value) for value in self.headers.values())
         yield from (("env", value) for value in self.env.values())
 
@@ -128,7 +160,9 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
         entry = ApplicationEntry(
             kind=self.kind,
             host=host,
-            lists=self.kind == "program" or bool(self.list),
+            lists=self.lists,
+            lookup=self.lookup_key,
+            counts_duplicates=self.counts_duplicates,
             timeout_s=self.timeout_s if self.kind == "http" else None,
             max_downtime_s=self.max_downtime_s or DEFAULT_MAX_DOWNTIME_S,
             max_error_rate=self.max_error_rate,

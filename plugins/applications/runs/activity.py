@@ -98,7 +98,7 @@ class ApplicationActivity(Activity):
         hosts = hosts_of_applications(self.plan)
         checks: dict[str, Preflight] = {}
         for application, first in zip(self._applications, first_values(len(self._applications)), strict=True):
-            client = _client_of(context, application, hosts[application.title], endpoints)
+            client = _client_of(context, self.plan, application, hosts[application.title], endpoints)
             traffic = ApplicationTraffic(
                 application.title,
                 client,
@@ -155,10 +155,15 @@ def _describe_application(application: ApplicationPlan) -> Iterator[str]:
         yield f"  runs on a host of its own: {application.command}"
     if needs := [*application.files, *application.pypi]:
         yield f"  sends to that host: {', '.join(needs)}"
-    for verb, request in (("writes", application.write), ("lists", application.list), ("reads", application.read)):
+    for verb, request in (
+        ("writes", application.write),
+        ("lists", application.list),
+        ("looks up", application.lookup),
+        ("reads", application.read),
+    ):
         if request:
             yield f"  {verb} with: {request}"
-    if application.kind == "http" and not application.list:
+    if not application.lists:
         yield "  measures only downtime; counting lost and duplicate writes takes `write` and `list`"
 
 
@@ -196,7 +201,7 @@ def _verify(context: ActivityContext, name: str, check: Preflight) -> None:
 
 
 def _client_of(
-    context: ActivityContext, application: ApplicationPlan, host: str, endpoints: Endpoints
+    context: ActivityContext, plan: Plan, application: ApplicationPlan, host: str, endpoints: Endpoints
 ) -> ApplicationClient:
     """Returns the client that sends an application's requests."""
     order = context.deployment.order
@@ -210,17 +215,27 @@ def _client_of(
 
     if application.kind == "program":
         return ProgramClient(partial(connect, host, application_on_host.PORT), partial(_ask_copy, context, host))
-    requests = HttpRequests(
-        write=with_variables(application.write),
-        body=with_variables(application.body),
-        list=with_variables(application.list),
+    return HttpClient(http_requests(application, partial(with_variables, plan)), connect)
+
+
+def http_requests(application: ApplicationPlan, filled: Callable[[str], str]) -> HttpRequests:
+    """Returns an application's requests. `filled` replaces the variables in a text."""
+    return HttpRequests(
+        write=filled(application.write),
+        body=filled(application.body),
+        list=filled(application.list),
+        list_body=filled(application.list_body),
+        lookup=filled(application.lookup),
+        lookup_body=filled(application.lookup_body),
+        read=filled(application.read),
+        headers={name: filled(value) for name, value in application.headers.items()},
+        success=application.success,
         values=application.values,
         next_page=application.next_page,
-        read=with_variables(application.read),
-        headers={name: with_variables(value) for name, value in application.headers.items()},
+        id=application.id,
+        found=application.found,
         timeout_s=application.timeout_s,
     )
-    return HttpClient(requests, connect)
 
 
 def _ask_copy(context: ActivityContext, host: str, timeout_s: float) -> bytes:

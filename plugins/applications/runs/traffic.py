@@ -49,7 +49,7 @@ class ApplicationClient(Protocol):
     finish_s: float
     """How long to wait for the requests in flight when the traffic stops."""
 
-    def send(self, value: int | None) -> None:
+    def send(self, value: int | None) -> str | None:
         """Asks the application to write `value`. With None, it sends a request that changes nothing.
 
         Raises ClientNotStarted if the application can never answer, and HarnessError if its host cannot be reached.

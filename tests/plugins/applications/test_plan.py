@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 import onethrone as api
+from onethrone.harness import UsageError
 from onethrone.harness.campaign.planning import plan as campaign_plans
 from onethrone.harness.plan import file as plan_file
 from onethrone.harness.plan import supplies, written_schedule
@@ -19,6 +20,8 @@ from onethrone.harness.plan.trust import Trust
 from onethrone.harness.reproduce.shrink_on_hosts import pytest_file
 from onethrone.harness.results import shrink_file
 from onethrone.harness.runs.options import plan_of
+from onethrone.harness.util import masking
+from onethrone.plugins.applications.plan.hosts import with_variables
 from onethrone.plugins.applications.plan.schema import ApplicationPlan, applications_of
 from tests.journeys.command import onethrone
 from tests.support.paths import HISTORIES
@@ -125,6 +128,21 @@ def test_the_option_replaces_the_applications_of_a_plan() -> None:
     assert [one.name for one in applications({"plan": "plan.toml"})] == ["app"]
     assert [one.name for one in applications({"plan": "plan.toml", "application": "http://n2/"})] == ["n2"]
     assert applications({"plan": "plan.toml", "application": "none"}) == ()
+
+
+@pytest.mark.containers
+@pytest.mark.needs_plugins("compose")
+def test_variables_come_from_the_compose_env_file_and_are_not_saved(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path(".env").write_text(f"SHOP_KEY='{SECRET}Dot' # unused by Compose\nSHOP_USER=file\n")
+    monkeypatch.setenv("SHOP_USER", "sh")
+    run = saved({"system": "stack.toml", "application": "http://app:8080/?key=${SHOP_KEY}"}).resolve()
+    assert not any(SECRET in path.read_text() for path in run.rglob("*") if path.is_file())
+    monkeypatch.chdir("/")
+    plan = plan_file.load(run / "plan.toml", Trust(), of_run=True)
+    assert with_variables(plan, "${SHOP_USER} ${SHOP_KEY}") == f"sh {SECRET}Dot"
+    assert SECRET not in masking.masked(f"{SECRET}Dot")
+    with pytest.raises(UsageError, match=r"\.env variable"):
+        plan_file.load(shutil.copytree(run, run.with_name("sent")) / "plan.toml", Trust(), of_run=True)
 
 
 @pytest.mark.containers

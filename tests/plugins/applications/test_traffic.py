@@ -8,7 +8,6 @@ import ssl
 import subprocess
 import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,6 @@ import pytest
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.operations import ClientOperations
-from onethrone.harness.workloads.workers import UnusableClients
 from onethrone.plugins.applications.http_client import HttpClient, HttpRequests
 from onethrone.plugins.applications.runs import traffic
 from onethrone.plugins.applications.runs.traffic import ApplicationTraffic
@@ -160,24 +158,11 @@ def test_the_final_list_has_the_values_and_the_duplicates(shop: Shop, fields: di
     ops: list[tuple[Any, ...]] = []
     shop.orders.append("order-600000001")  # left over from an earlier run
     sender = traffic_to(client_of(shop, **fields), ops)
-    sender.verify(60)
+    sender.send_one()
+    sender.send_batch()
     shop.orders.append(f"order-{FIRST + 3}")
     assert sender.final() is None
     assert ops[-1][1:4] == ("ok", "app-list", {"values": [[FIRST, FIRST + 120]], "repeats": [FIRST + 3]})
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("fields", "problem"),
-    [
-        ({"list": "http://api/paged"}, "listed only 50 of 121 values"),
-        ({"list": "http://api/records"}, f"listed the value {FIRST} 2 times"),
-        ({"values": "orders"}, "selects no list"),
-    ],
-)
-def test_a_wrong_list_is_noticed_before_the_faults(shop: Shop, fields: dict[str, str], problem: str) -> None:
-    with pytest.raises(UnusableClients, match=problem):
-        traffic_to(client_of(shop, **fields), []).verify(60)
 
 
 def test_a_value_may_follow_a_dot_in_a_name(shop: Shop) -> None:
@@ -189,15 +174,15 @@ def test_a_value_may_follow_a_dot_in_a_name(shop: Shop) -> None:
 @pytest.mark.slow
 def test_two_applications_that_share_a_table_do_not_write_the_same_values(shop: Shop) -> None:
     for first in traffic.first_values(2):
-        traffic_to(client_of(shop), [], first).verify(60)
+        traffic_to(client_of(shop), [], first).send_batch()
     assert len(set(shop.orders)) == len(shop.orders)
 
 
 def test_a_single_url_also_gets_enough_requests_to_show_its_usual_errors(shop: Shop) -> None:
     ops: list[tuple[Any, ...]] = []
     client, operations = client_of(shop, read="http://api/orders"), ClientOperations(lambda *op: ops.append(op))
-    ApplicationTraffic("api", client, operations, rate_per_s=10, writes=False, lists=False, first=FIRST).verify(60)
-    assert len([op for op in ops if op[1] == "ok"]) > traffic.BATCH_WRITES
+    ApplicationTraffic("api", client, operations, rate_per_s=10, writes=False, lists=False, first=FIRST).send_batch()
+    assert len([op for op in ops if op[1] == "ok"]) == traffic.BATCH_WRITES
 
 
 def test_the_first_batch_slows_down_to_the_rate_once_a_request_fails(
@@ -210,14 +195,9 @@ def test_the_first_batch_slows_down_to_the_rate_once_a_request_fails(
     monkeypatch.setattr(traffic, "BATCH_S", 1.0)
     operations = ClientOperations(refuse_after_the_first_success)
     sender = ApplicationTraffic("api", client_of(shop), operations, rate_per_s=2, writes=True, lists=False, first=FIRST)
-    sender.verify(60)
+    sender.send_one()
+    sender.send_batch()
     assert len(shop.orders) <= 1 + traffic.BATCH_IN_FLIGHT + 3
-
-
-def test_an_application_that_refuses_every_request_is_reported(shop: Shop) -> None:
-    shop.status = 401
-    with pytest.raises(UnusableClients, match="no request to the application api succeeded: HTTP 401"):
-        traffic_to(client_of(shop), []).verify(600)
 
 
 def test_the_traffic_goes_on_while_requests_hang(shop: Shop) -> None:
@@ -230,18 +210,3 @@ def test_the_traffic_goes_on_while_requests_hang(shop: Shop) -> None:
     shop.is_answering.set()
     sender.drain(is_patient=True)
     assert sorted(f"order-{op[3]}" for op in ops if op[1] == "ok") == sorted(shop.orders)
-
-
-def test_ctrl_c_does_not_wait_for_an_application_that_is_still_starting(shop: Shop) -> None:
-    refused = threading.Event()
-
-    def refuse(host: str, _port: int) -> socket.socket:
-        refused.set()
-        raise ConnectionRefused(host, "nothing listens")
-
-    starting = traffic_to(HttpClient(HttpRequests(write="http://api/{value}"), refuse), [])
-    with ThreadPoolExecutor() as pool:
-        verifying = pool.submit(starting.verify, 40)
-        assert refused.wait(30)
-        starting.stop()
-        assert isinstance(verifying.exception(timeout=30), UnusableClients)
