@@ -100,6 +100,8 @@ def describe(
     clauses = [f"{_clause(sentence)} [{sentence.code}]" for sentence in own[:DESCRIBED_MAX]] or ["no warnings"]
     if others := [sentence.code for sentence in own[DESCRIBED_MAX:]]:
         clauses.append(f"also {join_with_and(others)}")
+    if accepted := {finding.code for result in results for finding in result.accepted if finding.is_environment}:
+        clauses.append(f"accepted {join_with_and(sorted(accepted))}")
     if uncertain := [result.name for result in results if _is_left_open(result)]:
         clauses.append(f"could not verify {join_with_and(uncertain)}")
     if leaderless_s is not None and not own:

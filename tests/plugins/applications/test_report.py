@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -30,17 +32,26 @@ WORST_FAILOVER = "api was down for 10.0 s in the worst failover: patroni recover
 
 
 def failover(
-    *, lists: bool = True, lost: int | None = None, repeated: int | None = None, back_at: int = 20
+    *,
+    lists: bool = True,
+    lost: int | None = None,
+    repeated: int | None = None,
+    back_at: int = 20,
+    run: dict[str, Any] | None = None,
+    kept: Sequence[list[int]] = ([1, 9], [15, 61]),
+    **entry: Any,
 ) -> PrimaryHistoryBuilder:
     """n1 is killed at 10 s, and n2 takes writes from 15.25 s on. The requests to api fail until `back_at`.
 
     Five requests are sent each second, and a request's value is the tenth of a second in which it was sent.
+    `kept` is the final read of Onethrone's own clients, if there is one.
     """
     builder = PrimaryHistoryBuilder(
         run={
             "system": "patroni",
             "ensemble": {"s1": {"sid": 20, "role": "service", "name": "api", "used_by": []}},
-            "applications": {"api": {"kind": "http", "host": "s1", "lists": lists, "timeout_s": 10}},
+            "applications": {"api": {"kind": "http", "host": "s1", "lists": lists, "timeout_s": 10, **entry}},
+            **(run or {}),
         }
     )
     builder.writes("n1", 1, 1, 10)
@@ -60,8 +71,7 @@ def failover(
         listed = {"values": stored, "repeats": [repeated] if repeated else []}
         builder.add(FIRST_PROCESS, "invoke", "app-list", at=62.1, via="api")
         builder.add(FIRST_PROCESS, "ok", "app-list", listed, at=62.2, via="api")
-    kept = [[1, 9], [15, 61]]
-    return builder.finish(n1=kept, n2=kept)
+    return builder.finish(n1=list(kept), n2=list(kept)) if kept else builder.finish()
 
 
 def rows_of(folder: Path, verdict: Verdict) -> list[str]:

@@ -457,7 +457,7 @@ def test_the_time_in_which_a_fault_blocks_the_route_makes_no_outage_notable(
 
     (application,) = summaries_of(checked(builder, answer, tmp_path))
     _, *others = describe_downtime(application, "patroni")
-    assert [clause.endswith("disrupted the route to it for 40.0 s") for clause in others] == [True] * is_notable
+    assert [clause.endswith("to it for 40.0 s; api needed another 20.0 s") for clause in others] == [True] * is_notable
 
 
 @pytest.mark.parametrize(
