@@ -35,6 +35,7 @@ from onethrone.harness.report.chart.history_lines import TRUNCATION_MARK, Histor
 from onethrone.harness.report.chart.lanes import Lanes
 from onethrone.harness.report.chart.messages import Messages, read_messages, undelivered
 from onethrone.harness.report.clients import ClientRequests
+from onethrone.harness.report.conclusion import describe_untested
 from onethrone.harness.report.elections.election_view import ElectionView, election_view, outages_after_startup
 from onethrone.harness.report.elections.groups import ELECTIONS_MAX, GROUPS_MAX, group_rows, histories_of, ranked_groups
 from onethrone.harness.report.events.evidence import RunEvidence
@@ -294,6 +295,7 @@ def _header(verdict: Verdict, *, is_outage_on_timeline: bool) -> HeaderView:
         accepted_impact=_printable(one for one in verdict.accepted_impact if not one.is_environment),
         subjects=[visible(subject) for subject in verdict.subjects],
         limits=[(limit, remark(limit)) for limit in verdict.limits],
+        subjects_untested=visible(describe_untested(verdict) or "") if verdict.subjects else "",
         environment=visible(verdict.environment),
         environment_warning=next((one.violation for one in verdict.warning_impact if one.is_environment), None),
         exceeded_limits=failover_cost.describe_exceeded_limits(verdict.violations),

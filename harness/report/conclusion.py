@@ -110,7 +110,7 @@ def conclusion(
         "Cluster": verdict.environment,
         "Tested": tested,
         "Stopped": _early_stop(verdict),
-        "Not tested": _untested(verdict) or other_faults,
+        "Not tested": describe_untested(verdict) or other_faults,
         "Report": _report(resolve(path), verdict),
         "Next": advice or next_command,
     }
@@ -312,7 +312,7 @@ def _untested_writes(verdict: Verdict) -> Iterator[str]:
             yield f"lost {counts.noun}s of {counts.writer} (no final read verified them)"
 
 
-def _untested(verdict: Verdict) -> str | None:
+def describe_untested(verdict: Verdict) -> str | None:
     """Returns a phrase for the most important thing that the run did not test, or None.
 
     Faults that cannot apply to the system appear only in the HTML report, and so do such scenarios for the cluster.

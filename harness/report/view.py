@@ -59,6 +59,7 @@ class HeaderView:
     subjects: list[str]
     limits: list[tuple[LimitResult, str]]
     """Each limit of the `subjects`, with its remark."""
+    subjects_untested: str
     environment: str
     environment_warning: int | None
     """The number of the worst warning about the environment."""

@@ -95,7 +95,7 @@ class LimitTable:
 
     def _duplicates(self) -> LimitResult:
         own, name = self.application, "duplicates"
-        if not self._entry.lists:
+        if not (self._entry.lists and self._entry.counts_duplicates):
             why = "a lookup cannot show them" if self._entry.lists else _NO_LIST
             return LimitResult(own.name, name, "not tested", "unknown", "0", why)
         codes = [application_writes.DUPLICATE_WRITE.code]

@@ -60,15 +60,17 @@ def _figures(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[
     for application in summaries:
         if count := application.timed_out.count:
             label = f"{'request' if count == 1 else 'requests'} to {visible(application.name)} timed out"
-            yield (
-                5,
-                KeyFigure(f"{count:,}", label, downtime_text.describe_stored(application.timed_out), "applications"),
-            )
+            stored = downtime_text.describe_stored(application.timed_out)
+            yield 5, KeyFigure(f"{count:,}", label, stored, link="applications")
 
 
 def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
-    """Yields one phrase that names the scenarios for clients that missed their target or did not run, if any."""
+    """Yields phrases that name the scenarios for clients that missed their target or did not run, if any."""
     reaches = {one.name: verdict.scenarios[one.name] for one in CLIENT_BASIC if one.name in verdict.scenarios}
+    for result in verdict.results:
+        if result.name == "switchover" and not result.tested:  # it knows why
+            reaches.pop("switchover", None)
+            yield from (f"planned failover ({reason})" for reason in result.reasons[:1])
     groups = {
         "missed the target": [name for name, reach in reaches.items() if reach.tried and not reach.reached],
         "did not run": [name for name, reach in reaches.items() if not (reach.tried or reach.impossible)],

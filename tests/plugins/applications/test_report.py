@@ -120,7 +120,7 @@ def test_requests_to_an_application_do_not_count_as_those_of_the_clients(tmp_pat
 def test_a_write_that_the_application_lost_is_not_blamed_on_the_cluster(tmp_path: Path) -> None:
     verdict = failover(lost=300).check(tmp_path)
     text = conclusion(tmp_path, verdict)
-    assert "PASSED WITH WARNINGS: api lost 1 of 250 acknowledged writes" in text
+    assert "FAILED: api lost 1 of 250 acknowledged writes" in text
     assert "api acknowledges the write 300" in text
     assert "Cluster     no warnings" in text
 
