@@ -930,6 +930,8 @@ class ServiceEnd(msgspec.Struct, omit_defaults=True):
     last_line: str = ""
     """The line that is most likely to explain the last of those exits."""
     loop: RestartLoop | None = None
+    completed: bool = False
+    """Whether it exited with 0 while nothing needed it, as a one-off job does."""
 
 
 OUT_OF_TIME = "out-of-time"

@@ -566,8 +566,9 @@ class StartOrder:
 
     def _service_end(self, host: str) -> ServiceEnd:
         """Returns a service's entry for the `end` op: its host, its recorded exits, and any restart loop."""
-        if not (exits := self._progress[host].late_exits):
-            return ServiceEnd(host, loop=self._loop(host))
+        progress = self._progress[host]
+        if not (exits := progress.late_exits):
+            return ServiceEnd(host, loop=self._loop(host), completed=progress.completed and progress.is_gone)
         last = self._last_exit(host)
         return ServiceEnd(host, exits, last.restarts, printable(next(iter(last.last_lines), "")), self._loop(host))
 

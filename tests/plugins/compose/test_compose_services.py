@@ -102,7 +102,7 @@ def test_etcd_that_a_job_configures_through_a_shared_folder_passes(box: Sandbox)
     run = latest_run(box.home / "results")
     first, *_, end = read(run)
     assert [entry["role"] for entry in first.value["ensemble"].values()] == ["participant"] * 3 + ["service"] * 2
-    assert end.value["services"] == {"agent": {"host": "agent"}, "setup": {"host": "setup"}}
+    assert end.value["services"] == {"agent": {"host": "agent"}, "setup": {"host": "setup", "completed": True}}
     assert result.stderr.index("etcd1 is healthy") < result.stderr.index("starting the service agent")
     assert (run / "services/setup/service.log").read_text() == "configured\n"
     assert [path.name for path in config.iterdir()] == ["setup.sh"]

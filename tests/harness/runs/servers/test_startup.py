@@ -296,7 +296,7 @@ def test_services_start_in_order_have_names_and_are_restarted(tmp_path: Path) ->
     assert end.value["complete"], end.value
     assert end.value["setup_exits"] == {"n2": 1}
     store = {"host": "store", "exits": 1, "restarted": True, "last_line": "told to go"}
-    assert end.value["services"] == {"store": store, "setup": {"host": "setup"}}
+    assert end.value["services"] == {"store": store, "setup": {"host": "setup", "completed": True}}
     steps = ["setup has completed", "starting the service store", "store is healthy", "started the servers"]
     assert [result.stderr.rindex(step) for step in steps] == sorted(map(result.stderr.rindex, steps))
     assert (run / "services/setup/service.log").read_text() == "set up\n"
