@@ -45,7 +45,7 @@ from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations.findings import Findings
 from onethrone.extension import offered, offers_to
 from onethrone.plugins.applications.checker import causes as application_causes
-from onethrone.plugins.applications.checker import cluster_share, late_errors, outages
+from onethrone.plugins.applications.checker import cluster_share, late_errors, outages, workers
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
 from onethrone.plugins.applications.checker.gaps import ProxyGap, SlowProxyGap, downtime_gap
@@ -70,6 +70,10 @@ def check(table: Table) -> Result:
             reasons.append(Reason("no-application-writes", message, (application.via,)))
             continue
         _check_exits(written, findings, application, first_success.invoke.time)
+        for host in workers.owned_by(written, application.host):
+            # A service that is down before the first fault is a mistake in the setup, which "Not tested" mentions.
+            first_fault_at = min((fault.since for fault in written.faults), default=FOREVER)
+            _check_exits(written, findings, TestedApplication(application.via, host), first_fault_at)
         own = [*_check_outages(written, findings, application), *_check_errors(written, findings, application)]
         reasons += [msgspec.structs.replace(reason, servers=(application.via,)) for reason in own]
     return findings.result(
@@ -241,25 +245,30 @@ def _describe_situation(table: Table, outage: Outage, wait: GapPiece) -> str:
 def _check_exits(table: Table, findings: Findings, application: TestedApplication, working_since: int) -> None:
     """Adds a finding if an application exited and stayed down, and one finding for all exits that led to a restart.
 
-    Restarts only count after `working_since`, the time of its first successful request, in ns. Exits that a fault on
+    `application.host` may be a worker's. Exits only count after `working_since`, in ns. Exits that a fault on
     its own host explains never count.
     """
     name, final_exit = application.via, rules.final_exit(table, application)
     advice = "Catch connection errors, including those of idle connections, and reconnect instead of exiting"
-    if final_exit:
+    is_worker = application.host != applications_of(table.run)[name].host
+    subject = f"the service {table.run.services[application.host].name or application.host}" if is_worker else name
+    numbers = {"worker": 1} if is_worker else {}
+    if final_exit and final_exit.time > working_since:
         until = max(final_exit.time, rules.observed_until(table, application))
-        message = f"{name} {_describe_exit(final_exit)} and was not restarted, so it never recovered"
+        message = f"{subject} {_describe_exit(final_exit)} and was not restarted, so it never recovered"
         message += _describe_last_line(final_exit)
         span = (final_exit.time, until)
         finding = _new_finding(findings, EXITED, message, [final_exit.index], final_exit.time, span)
+        finding.numbers |= numbers
         finding.service, finding.advice = name, advice
         findings.append(finding, ["presence"])
     if covered := [op for op in rules.exits(table, application) if op is not final_exit and op.time > working_since]:
         first = covered[0]
-        message = f"{name} {_describe_exit(first)}, and its restart policy restarted it{_describe_last_line(first)}"
+        message = f"{subject} {_describe_exit(first)}, and its restart policy restarted it{_describe_last_line(first)}"
         if len(covered) > 1:
             message += f". It exited {plural(len(covered), 'time')} in all"
         finding = findings.new(RESTARTED, message, [first.index], [], first.time, exits=len(covered))
+        finding.numbers |= numbers
         finding.service, finding.advice = name, advice
         findings.append(finding, ["presence"])
 
@@ -410,10 +419,14 @@ def _outage_impact(of: Phrases) -> str:
     return f"{name} {symptom} for {length}, {although}"
 
 
+def _who_exited(of: Phrases) -> str:
+    return f"{of.worst.service}'s worker" if "worker" in of.worst.numbers else str(of.worst.service)
+
+
 def _restart_impact(of: Phrases) -> str:
     """Returns a sentence such as "api crashed 3 times and was restarted", for the most restarted application."""
     count = int(of.worst.numbers.get("exits", 1))
-    return f"{of.worst.service} crashed {'once' if count == 1 else plural(count, 'time')} and was restarted"
+    return f"{_who_exited(of)} crashed {'once' if count == 1 else plural(count, 'time')} and was restarted"
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------
@@ -424,7 +437,7 @@ EXITED = ViolationType(
     requires=_HAS_APPLICATION,
     severity="medium",
     title="the application exited and was not restarted",
-    impact=lambda of: f"{of.worst.service} exited and never recovered",
+    impact=lambda of: f"{_who_exited(of)} exited and never recovered",
     rank=19,
 )
 DID_NOT_RECONNECT = ViolationType(

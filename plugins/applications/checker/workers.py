@@ -5,6 +5,8 @@ A connection to a member, a proxy or a Sentinel counts. One-off jobs and monitor
 
 from __future__ import annotations
 
+from difflib import get_close_matches
+
 from onethrone.checker.facts.fact import ON_LINKS
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.schema import RunOp
@@ -25,12 +27,24 @@ def connected_services(table: Table) -> list[str]:
     cluster = cluster_hosts(run)
     seen = {op.value.host for op in table.ops("connected") if op.value.to in cluster}
     seen -= {*cluster, *tools_of(run), *(entry.host for entry in applications_of(run).values())}
+    if table.end:  # a service that was still running at a fault may be a worker that gave up with status 0
+        targets = {host for fault in table.faults for host in fault.value.targets or ()}
+        seen -= {service.host for service in table.end.services.values() if service.completed} - targets
     return [host for host in run.services if host in seen]
 
 
 def workers_of(table: Table) -> list[str]:
     """Returns the hosts of the workers. Nothing tells whose they are, so all applications of a run share them."""
     return [host for host in connected_services(table) if host in other_clients_of(table.run)]
+
+
+def owned_by(table: Table, host: str) -> list[str]:
+    """Returns the workers whose exits are reported for the application on `host`.
+
+    Each has one owner: the application with the most similar name, such as `billing-api` for `billing-worker`.
+    """
+    hosts = [entry.host for entry in applications_of(table.run).values()]
+    return [worker for worker in workers_of(table) if get_close_matches(worker, hosts, n=1, cutoff=0) == [host]]
 
 
 def untested_services(table: Table) -> list[str]:

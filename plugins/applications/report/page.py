@@ -18,6 +18,7 @@ from onethrone.harness.report.section import PageFile, ReportSection, TableBlock
 from onethrone.plugins.applications.checker.ops import OF_APPLICATIONS
 from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
+from onethrone.plugins.applications.checker.workers import workers_of
 from onethrone.plugins.applications.report.events import worst_outage
 from onethrone.plugins.applications.report.section import (
     ApplicationLanes,
@@ -64,6 +65,8 @@ class ApplicationsPage(PageExtension):
     def layer(self, run: ReportedRun) -> TimelineLayer:
         """Returns the applications' lanes."""
         roles = _host_roles(run.timeline.run) if run.timeline.run else {}
+        if run.table:
+            roles |= dict.fromkeys(workers_of(run.table), "application")
         if not summaries_of(self.verdict):
             return TimelineLayer(host_roles=roles)
         return TimelineLayer(

@@ -11,7 +11,7 @@ from onethrone.harness.report.formatting import duration, visible
 from onethrone.harness.report.wording import KeyFigure, TerminalRow, VerdictWording
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
-from onethrone.plugins.applications.checker.verdict_part import summaries_of
+from onethrone.plugins.applications.checker.verdict_part import ApplicationVerdict, summaries_of
 from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
 
 _EXPLANATIONS = {
@@ -38,7 +38,7 @@ def wording(verdict: Verdict) -> VerdictWording:
     return VerdictWording(
         explanations=_EXPLANATIONS,
         rows=_rows(verdict),
-        untested=[(rank, phrase) for phrase in _untested_client_scenarios(verdict)],
+        untested=[*_untested_services(verdict), *((rank, phrase) for phrase in _untested_client_scenarios(verdict))],
         figures=list(_figures(verdict, proven_findings(verdict))),
     )
 
@@ -62,6 +62,17 @@ def _figures(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[
             label = f"{'request' if count == 1 else 'requests'} to {visible(application.name)} timed out"
             stored = downtime_text.describe_stored(application.timed_out)
             yield 5, KeyFigure(f"{count:,}", label, stored, link="applications")
+
+
+def _untested_services(verdict: Verdict) -> Iterator[tuple[int, str]]:
+    """Yields the services that no client fault hit. Only the first rank is shown, so the other gaps follow them."""
+    part = verdict.parts.get(ApplicationVerdict)
+    if part and part.untested_services:
+        names = ", ".join(map(visible, part.untested_services))
+        phrases = [f"{names} (connected to the cluster, but not hit by a client fault)"]
+        if not verdict.failovers:
+            phrases.append("failover")
+        yield 5, "; ".join([*phrases, *_untested_client_scenarios(verdict)])
 
 
 def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:

@@ -101,3 +101,17 @@ def test_a_fault_on_an_application_that_does_not_exist_hits_nothing(fault_type: 
 def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
     route = ApplicationRoute(proxies=("lb",) if name == "restarted-proxy" else ())
     check_chosen_scenario(name, with_application(VOTERS._replace(servers=5), route))
+
+
+def test_workers_lose_replies_while_the_api_still_gives_them_jobs() -> None:
+    first, second = default_schedule(with_application(VOTERS, ApplicationRoute(producers=("api",)))).faults[:2]
+    view = ClusterView(("n1", "n2"), services=("api", "w1", "w2"), clients=("api", "w1", "w2"))
+    assert [resolve(fault, view, 1).hosts for fault in (first, second)] == [("w1", "w2"), ("api", "w1", "w2")]
+    assert second.at_s >= first.at_s + 10
+
+
+@pytest.mark.parametrize("is_default_run", [True, False])
+def test_only_a_default_run_ends_without_another_failover(is_default_run: bool) -> None:
+    schedule = default_schedule(with_application(PATRONI, ApplicationRoute(), is_default_run=is_default_run))
+    assert all(fault.scenario for fault in schedule.faults) == is_default_run
+    assert parse(schedule.to_json()) == schedule
