@@ -26,7 +26,7 @@ from onethrone.nemesis.script import (
     all_but,
 )
 from onethrone.nemesis.target_lists import Term, name_of
-from onethrone.nemesis.targets import ALL_COORDINATORS, STORE
+from onethrone.nemesis.targets import STORE
 from onethrone.plugins.applications.nemesis.targets import APPLICATION, PROXIES
 
 LOSE_REPLIES, NEW_ADDRESS = ("lose-replies",), ("new-address",)
@@ -177,9 +177,11 @@ def changed_address(script: ScenarioScript) -> None:
         script.start(NEW_ADDRESS, ", ".join(map(name_of, route.proxies)))
         script.sleep(seconds=PROXY_DOWN_S)
     elif route.sentinels:  # the servers stay, because the Sentinels know them by address
-        script.hit(NEW_ADDRESS, ALL_COORDINATORS, BRIEF)
-        script.sleep(seconds=HELLO_S)
-        script.converge()
+        # Many containers rewrite sentinel.conf when they start, so one Sentinel must stay up to remember the primary.
+        for group in filter(None, (route.sentinels[:1], route.sentinels[1:])):
+            script.hit(NEW_ADDRESS, ", ".join(map(name_of, group)), BRIEF)
+            script.sleep(seconds=HELLO_S)
+            script.converge()
         script.start(CRASH, "leader")  # a client only needs a Sentinel once it has lost the primary
         script.converge()
     elif primary and not primary.apart:

@@ -65,14 +65,11 @@ def _figures(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[
 
 
 def _untested_services(verdict: Verdict) -> Iterator[tuple[int, str]]:
-    """Yields the services that no client fault hit. Only the first rank is shown, so the other gaps follow them."""
+    """Yields a ranked phrase that names the services that no client fault hit, if any."""
     part = verdict.parts.get(ApplicationVerdict)
     if part and part.untested_services:
         names = ", ".join(map(visible, part.untested_services))
-        phrases = [f"{names} (connected to the cluster, but not hit by a client fault)"]
-        if not verdict.failovers:
-            phrases.append("failover")
-        yield 5, "; ".join([*phrases, *_untested_client_scenarios(verdict)])
+        yield 5, f"{names} (connected to the cluster, but not hit by a client fault)"
 
 
 def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:

@@ -59,7 +59,9 @@ def test_a_run_without_an_application_has_no_scenario_for_clients() -> None:
     assert not set(CLIENT_SCENARIOS) & set(names(generator.generate(1, VOTERS._replace(environments=()), 3600.0)))
 
 
-@pytest.mark.parametrize(("context", "moved"), [(BEHIND_PROXY, ["host:lb"]), (SENTINEL, ["sentinels"])])
+@pytest.mark.parametrize(
+    ("context", "moved"), [(BEHIND_PROXY, ["host:lb"]), (SENTINEL, ["host:s1", "host:s2, host:s3"])]
+)
 def test_members_keep_their_addresses_if_a_proxy_or_a_sentinel_would_lose_them(
     context: Context, moved: list[str]
 ) -> None:
