@@ -167,20 +167,24 @@ class HttpClient:
         deadline, lock = time.monotonic() + timeout_s, threading.Lock()
         counts: dict[int, int] = {}
         errors: list[ClientError] = []
+        unanswered = 0
 
         def ask(value: int) -> None:
+            nonlocal unanswered
             key = self._ids.get(value) if self._lookup.has(ID) else str(value)
-            if key is None or time.monotonic() >= deadline or len(errors) >= LOOKUP_ERRORS_MAX:
+            if key is None or time.monotonic() >= deadline or unanswered >= LOOKUP_ERRORS_MAX:
                 return
             try:
                 count = self._reader.count(self._ask(value, key, deadline), value, key, self._ids)
             except ClientError as error:
                 with lock:
                     errors.append(error)
+                    if error.code is None or error.code >= HTTPStatus.TOO_MANY_REQUESTS:
+                        unanswered += 1
             else:
                 with lock:
                     counts[value] = count
-                    errors.clear()
+                    unanswered = 0
 
         with ThreadPoolExecutor(LOOKUPS_IN_FLIGHT) as pool:
             list(pool.map(ask, values))

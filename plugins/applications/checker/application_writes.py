@@ -41,7 +41,7 @@ from onethrone.checker.violations import client_writes, lost_writes
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import requests as applications
-from onethrone.plugins.applications.checker.delivery import DeliveryGap
+from onethrone.plugins.applications.checker.delivery import DeliveryGap, unclear
 from onethrone.plugins.applications.checker.loss_causes import APPLICATION, SAME_TIME_NS
 from onethrone.plugins.applications.checker.observations import ListObservation, final_list, series
 from onethrone.plugins.applications.checker.run_part import applications_of
@@ -88,6 +88,12 @@ def _why_unverified(table: Table, name: str) -> Iterator[Reason]:
             f"{_moment(pending[0].answer.time)}, but a write is only lost after {_delay_limit(table, name)}"
         )
         yield Reason("writes-pending", message, time=pending[0].answer.time)
+    if answers := list(unclear(table, name).values()):
+        message = (
+            f"{name} answered {plural(len(answers), 'missing write')} unlike any before the faults, as in "
+            f"{answers[0].error}; set `success` to say which responses acknowledge a write"
+        )
+        yield Reason("unclear-response", message, time=answers[0].time)
     if listed is None:
         errors = [op.error for op in applications.list_ops(table, name)[-1:] if op.error]
         cause = f" ({errors[0][:200]})" if errors else ""

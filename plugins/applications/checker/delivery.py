@@ -18,6 +18,7 @@ from onethrone.checker.facts.conditions import leaders
 from onethrone.checker.facts.fact import EFFECTS, ON_LINKS
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, sweep, union
 from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.history import Op
 from onethrone.checker.model.ledger import Write
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
@@ -45,12 +46,24 @@ class DeliveryGap(NamedTuple):
 @derived
 def acknowledged(table: Table, name: str) -> list[Write]:
     """Returns an application's acknowledged writes, all "unverified", by value. That is the order of their requests."""
+    doubtful = unclear(table, name)
     writes = [
         Write(one.invoke.value, one.invoke, one.answer, "unverified")
         for one in applications.requests(table, name)
-        if one.invoke.f == APPLICATION_WRITE and one.answer and one.is_ok
+        if one.invoke.f == APPLICATION_WRITE and one.answer and one.is_ok and one.invoke.value not in doubtful
     ]
     return sorted(writes, key=lambda write: write.value)
+
+
+@derived
+def unclear(table: Table, name: str) -> dict[int, Op]:
+    """Returns, by value, the unusual acknowledgements of writes that were never listed.
+
+    A response such as `{"ok": false}` with status 200 may have promised nothing.
+    """
+    answers = {one.invoke.value: one.answer for one in applications.requests(table, name) if one.is_ok}
+    seen = series(table, name).first_seen
+    return {value: answer for value, answer in answers.items() if answer and answer.error and value not in seen}
 
 
 def max_delay_ns(table: Table, name: str) -> int:

@@ -135,7 +135,9 @@ class LimitTable:
         if reason.guarantee not in (_RECOVERY, _WRITES):
             return reason.code != "fail-on-untested"
         named = applications_of(self.run).keys() & {*reason.servers, *re.findall(r"[\w.-]*\w", reason.message)}
-        return reason.guarantee == guarantee and (self.application.name in named or not named)
+        # If those responses were errors, the downtime is wrong too.
+        is_related = reason.guarantee == guarantee or reason.code == "unclear-response"
+        return is_related and (self.application.name in named or not named)
 
 
 def _percent(share: float) -> str:

@@ -155,7 +155,7 @@ def has_open_burst(requests: Iterable[Attempt], normal: NormalBehavior, steps_at
 
 def commonest_error(requests: Iterable[Attempt]) -> tuple[str, int]:
     """Returns the most common error of these requests and how often it occurred, or ("", 0) if they have none."""
-    errors = Counter(request.answer.error for request in requests if request.answer and request.answer.error)
+    errors = Counter(one.answer.error for one in requests if one.answer and one.answer.error and not one.is_ok)
     return next(iter(errors.most_common(1)), ("", 0))
 
 

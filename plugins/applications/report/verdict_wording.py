@@ -24,6 +24,10 @@ _EXPLANATIONS = {
         "Some requests failed after the application had recovered, but too few to prove that it is broken.",
         "Run again, or set max_error_rate in the application file.",
     ),
+    "unclear-response": (
+        "Some writes are missing, but their responses may have been errors with a 2xx status.",
+        'Set `success` in the application file, as in success = "ok". If every 2xx is a success: success = "`true`".',
+    ),
     "incomplete-list": (
         "The application listed only some of its values, so lost writes were not counted.",
         "Raise the limit in the `list` request, or set `next_page`.",

@@ -107,6 +107,7 @@ class ApplicationActivity(Activity):
                 writes=not application.read,
                 lists=run_part.applications_of(context.run_op)[application.title].lists,
                 first=first,
+                look_up=client.look_up if isinstance(client, HttpClient) and client.looks_up else None,
             )
             self._traffic.append(traffic)
             checks[traffic.name] = Preflight(application, traffic, client)

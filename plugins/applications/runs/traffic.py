@@ -52,6 +52,7 @@ class ApplicationClient(Protocol):
     def send(self, value: int | None) -> str | None:
         """Asks the application to write `value`. With None, it sends a request that changes nothing.
 
+        Returns the start of the response if it may be an error in disguise, and normally None.
         Raises ClientNotStarted if the application can never answer, and HarnessError if its host cannot be reached.
         """
 
@@ -236,14 +237,15 @@ class ApplicationTraffic:
         f = APPLICATION_WRITE if self._writes else APPLICATION_READ
         invocation = self._operations.invoke(f, value, None, via=self.name)
         failure: ClientError | None = None
+        unusual = None
         try:
-            self._client.send(value)
+            unusual = self._client.send(value)
         except ClientError as error:
             failure = error
         except (HarnessError, UsageError) as error:
             failure = OperationFailed(f"{NOT_SENT}{error}")
         outcome = outcome_of(failure) if failure else "ok"
-        self._operations.complete(invocation, outcome, value, str(failure) if failure else None)
+        self._operations.complete(invocation, outcome, value, str(failure) if failure else unusual)
         with self._changed:
             self._outcomes[outcome] += 1
             if value and not failure:

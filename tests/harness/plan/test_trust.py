@@ -303,6 +303,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
         "coordinators coordinator_hosts leader_label leader_lease pull_secret",
         "attach": "unit container pid_file start log",
         "applications": "name write body list values next_page read headers.x command upload files.x pypi env.x "
+        "success list_body lookup lookup_body id found "
         "restart file folder",
     }
     assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {

@@ -29,6 +29,7 @@ def failover(
     *,
     repeats: Collection[int] = (),
     in_outage: Any = "info",
+    outage_error: str | None = "HTTP 409",
     cluster_loses: Collection[int] = (),
     **entry: Any,
 ) -> PrimaryHistoryBuilder:
@@ -42,7 +43,7 @@ def failover(
     builder.writes("n2", 25, 25, 62)
     builder.streams("n1", "n2", 31)
     for second in SECONDS:
-        outcome, error = (in_outage, "HTTP 409") if second in OUTAGE else ("ok", None)
+        outcome, error = (in_outage, outage_error) if second in OUTAGE else ("ok", None)
         builder.add(2_000_000 + second, "invoke", "app-write", second, at=second + 0.5, via="api")
         builder.add(2_000_000 + second, outcome, "app-write", second, at=second + 0.6, via="api", error=error)
     builder.add(2_000_000, "invoke", "app-list", at=61.5, via="api")
@@ -90,7 +91,7 @@ def test_the_application_is_responsible_if_the_primary_kept_a_later_write(tmp_pa
 
 
 def test_the_application_is_responsible_for_what_it_acknowledged_without_a_primary(tmp_path: Path) -> None:
-    builder = failover(ACKNOWLEDGED | {20, 23, 24}, in_outage="ok")
+    builder = failover(ACKNOWLEDGED | {20, 23, 24}, in_outage="ok", outage_error=None)
     (finding,) = result_of(builder.check(tmp_path)).findings
     assert (finding.numbers["lost"], finding.causes) == (2, ["application"])
 
@@ -214,3 +215,15 @@ def test_an_unknown_cause_may_be_the_one_that_fails_the_run(
 ) -> None:
     path = failover(ACKNOWLEDGED - {lost}, cluster_loses=[17, 18, 19]).write(tmp_path / "history.jsonl")
     assert check(path, policy=WarningPolicy(("lost-write:application",), (accept,))).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("missing", "findings", "reasons"),
+    [((), [], []), (OUTAGE, [], ["unclear-response"]), ((10, *OUTAGE), [1], ["unclear-response"])],
+)
+def test_a_missing_write_with_an_unusual_response_is_not_lost(
+    missing: Collection[int], findings: list[int], reasons: list[str], tmp_path: Path
+) -> None:
+    result = result_of(failover(set(SECONDS).difference(missing), in_outage="ok").check(tmp_path))
+    assert [finding.numbers["lost"] for finding in result.findings] == findings
+    assert [reason.code for reason in result.inconclusive] == reasons
