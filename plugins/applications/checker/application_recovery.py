@@ -125,11 +125,12 @@ def _check_errors(table: Table, findings: Findings, application: TestedApplicati
     """Adds a finding if an application kept failing requests after a recovery. Returns a reason if it may have."""
     name, errors = application.via, late_errors.of(table, application)
     if (lasting := errors.lasting()) is None:
+        if errors.lasting(with_uncertain=True):
+            message = f"{name} kept failing some requests after it had recovered, but it may have lacked CPU time"
+            return [Reason("unsettled-errors", message)]
         if len(suspicious := errors.suspicious(is_final=True)) < late_errors.PATTERN_MIN:
             return []
-        message = (
-            f"{name} still failed some requests when the run ended, and the run does not prove why or for how long"
-        )
+        message = f"{name} still failed some requests when the run ended, too soon to tell whether that lasts"
         return [Reason("unsettled-errors", message + _describe_error(suspicious, "it got"))]
     requests, usual = lasting.requests, rules.normal_behavior(table, application).error_rate
     span, rate = (requests[0].invoke.time, requests[-1].invoke.time), late_errors.error_rate(requests)
@@ -157,7 +158,11 @@ def _why_unfinished(table: Table, application: TestedApplication) -> Iterator[Re
     last_step_at = max((time for time in rules.steps_at(table) if time < table.shutdown_at), default=-FOREVER)
     if ongoing:
         down = _format(rules.observed_until(table, application) - ongoing[0].since)
-        message = f"{name} had been down for {down} when the run ended, but had not yet had its full time to recover"
+        gap = downtime_gap(table, application, ongoing[0])
+        message = (
+            f"{name} had been down for {down} when the run ended, but only for {_format(gap.downtime(table).length_ns)}"
+            f" with a working {table.run.words.leader} within reach (limit {_format(gap.deadline_ns)})"
+        )
         yield Reason("no-recovery", message + _describe_error(ongoing[0].requests, "it got"))
     elif not any(request.is_ok and request.invoke.time > last_step_at for request in requests):
         later = [request for request in requests if request.invoke.time > last_step_at]

@@ -170,7 +170,8 @@ def _mostly_working(gap: DowntimeGap) -> Intervals:
     for first in range(0, len(requests), SAMPLE):
         sample = requests[first : first + SAMPLE + 1]
         served = [(one.invoke.time, one.answer.time) for one in sample if one.answer and one.is_ok]
-        prompt = [sent_at for sent_at, answered_at in served if answered_at - sent_at < OUTAGE_MIN_NS]
+        # The requests that hung until the outage ended do not count, however briefly they hung.
+        prompt = [start for start, end in served if end < min(start + OUTAGE_MIN_NS, gap.outage.until)]
         if 2 * len(prompt) > len(sample):
             # A program sends nothing while it hangs, so a single request can be most of the time.
             spans += [(start, end) for start, end in pairwise(prompt) if end - start <= REQUEST_GAP_MAX_NS]

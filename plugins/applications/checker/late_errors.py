@@ -74,8 +74,8 @@ class LateErrors:
         """The requests that count in each calm period."""
         self.requests = [request for period in self.periods for request in period]
 
-    def lasting(self) -> LastingErrors | None:
-        """Returns the first errors that are proved to last, or None."""
+    def lasting(self, *, with_uncertain: bool = False) -> LastingErrors | None:
+        """Returns the first errors that are proved to last, or None. `with_uncertain` counts every late error."""
         # Failing some requests is no worse than failing all of them, so it may go on for at least as long.
         limit_ns = rules.deadline_ns(self._table.run, self._application)
         window_ns = min(max(rules.DEADLINE_MIN_NS, limit_ns), rules.HOLD_MAX_NS)
@@ -83,7 +83,7 @@ class LateErrors:
             if not period or period[-1].invoke.time - period[0].invoke.time < window_ns:
                 continue
             for chain in _chains(period):
-                certain = [position for position in chain if self._is_certain(period, position)]
+                certain = [position for position in chain if with_uncertain or self._is_certain(period, position)]
                 times = [period[position].invoke.time for position in certain]
                 for last, time in enumerate(times):
                     if time - times[0] < window_ns or not _is_steady(times, last):
