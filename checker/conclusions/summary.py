@@ -269,7 +269,6 @@ def summarize_subjects(
     head = _extend_text(
         Summary(f"{headline}.", headline, ""),
         *(failure.brief for failure in failures if failure not in named),
-        *(impact.text.removeprefix(impact.brief).strip() for impact in named),
         *dict.fromkeys(f"{impact.advice}." for impact in named if impact.advice),
         _describe_warnings("Warnings", own),
         _describe_warnings("Accepted warnings", [warning for warning in accepted if not warning.is_environment]),

@@ -139,7 +139,8 @@ class LimitResult(msgspec.Struct, frozen=True):
 
     def describe(self) -> str:
         """Returns a phrase such as "downtime 3.0 s (limit 60 s, passed)"."""
-        return f"{self.name} {self.measured} (limit {self.limit}, {self.status})"
+        note = f"; {self.note}" if self.note else ""
+        return f"{self.name} {self.measured} (limit {self.limit}, {self.status}{note})"
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -211,13 +211,13 @@ def _reason_row(verdict: Verdict) -> dict[str, str]:
 
 def _further_impact(verdict: Verdict) -> Iterator[str]:
     """Yields sentences (possibly empty) on the impact that neither the headline nor the warnings cover."""
-    yield from (impact.text.removeprefix(impact.brief).strip() for impact in verdict.headline_impact)
-    if verdict.subjects:
+    if verdict.subjects:  # their table of limits has the details of the headline
         yield from (
             impact.text for impact in verdict.impact[len(verdict.headline_impact) :] if not impact.is_environment
         )
         yield verdict.fault_impact_text
         return
+    yield from (impact.text.removeprefix(impact.brief).strip() for impact in verdict.headline_impact)
     losses = [impact for impact in verdict.impact[LISTED_MAX:] if impact.code == LOST_WRITE]
     yield from (impact.text for impact in (*verdict.impact[1:LISTED_MAX], *losses))
     yield from _slow_boots(verdict)

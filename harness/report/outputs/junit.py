@@ -116,7 +116,7 @@ def _add_limit(case: ET.Element, limit: LimitResult) -> None:
     """Marks the test case for a subject's limit as a failure or as skipped, unless the subject met the limit."""
     if limit.status != "passed":
         tag = "failure" if limit.status == "failed" else "skipped"
-        add_result(case, tag, limit.describe(), f"{limit.describe()}\n{limit.note}".strip(), "limit")
+        add_result(case, tag, limit.describe(), limit.describe(), "limit")
 
 
 def _add_guarantee(case: ET.Element, result: Result) -> None:

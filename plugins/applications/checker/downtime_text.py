@@ -198,6 +198,8 @@ def passed_headline(applications: Sequence[ApplicationSummary], failover_count: 
         application.lost == application.duplicated == application.never_arrived == 0 for application in applications
     ):
         return f"{headline}, and no write was lost or duplicated"
+    if all(application.lost == application.never_arrived == 0 for application in applications):
+        return f"{headline}, and no write was lost"
     return headline
 
 

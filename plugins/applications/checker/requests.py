@@ -49,4 +49,9 @@ def how_it_failed(request: Attempt) -> Literal["timed-out", "refused", "error"]:
         return "timed-out"
     if request.answer.type == "fail":
         return "refused"
-    return "timed-out" if _TIMEOUT.search(request.answer.error or "") else "error"
+    return "timed-out" if is_timeout(request.answer.error or "") else "error"
+
+
+def is_timeout(error: str) -> bool:
+    """Returns True if the error of a request with an unknown outcome says that it timed out."""
+    return bool(_TIMEOUT.search(error))

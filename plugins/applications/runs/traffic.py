@@ -22,10 +22,10 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from onethrone.harness import HarnessError, UsageError, describe_unexpected
-from onethrone.harness.workloads.operations import ClientOperations, describe_outcomes, outcome_of
+from onethrone.harness.workloads.operations import ClientOperations, outcome_of
 from onethrone.harness.workloads.workers import Turns
 from onethrone.plugins.applications.checker.ops import APPLICATION_READ, APPLICATION_WRITE
-from onethrone.plugins.applications.checker.requests import NOT_SENT
+from onethrone.plugins.applications.checker.requests import NOT_SENT, is_timeout
 from onethrone.plugins.applications.runs.lists import ListReader, LookUp
 from onethrone.systems import ClientError, OperationFailed
 
@@ -247,7 +247,7 @@ class ApplicationTraffic:
         outcome = outcome_of(failure) if failure else "ok"
         self._operations.complete(invocation, outcome, value, str(failure) if failure else unusual)
         with self._changed:
-            self._outcomes[outcome] += 1
+            self._outcomes["timeout" if outcome == "info" and is_timeout(str(failure)) else outcome] += 1
             if value and not failure:
                 self._acknowledged.add(value)
         if self._lists and value and not failure:
@@ -262,4 +262,6 @@ class ApplicationTraffic:
 
     def describe(self) -> str:
         """Returns a log line that counts the requests by outcome."""
-        return f"requests to {self.name}: {describe_outcomes(self._outcomes, 'succeeded')}"
+        words = {"ok": "succeeded", "timeout": "timed out", "info": "got an error", "fail": "refused"}
+        counts = [f"{self._outcomes[outcome]:,} {word}" for outcome, word in words.items() if self._outcomes[outcome]]
+        return f"requests to {self.name}: {', '.join(counts) or 'none'}"

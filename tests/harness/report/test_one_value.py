@@ -163,13 +163,16 @@ def stated(text: str, *patterns: str) -> set[Any]:
 def check_writes(run: Planted, text: str) -> None:
     counts = {writer: (str(lost), str(acknowledged)) for writer, (lost, acknowledged) in run.counts().items()}
     shares = stated(text, r"(\d+) of (\d+) acknowledged", r"writes[\w' ]* lost(?: \(accepted\))? ?(\d+) of (\d+)")
+    shares |= stated(text, r"lost writes ?(\d+) of (\d+)")
     assert shares <= set(counts.values())
     lost = stated(text, r"(\d+) acknowledged writes? lost,", r"missing (\d+) (?:\w+ )?(?:write|value)")
-    assert (lost | {share[0] for share in shares}) - {"0"} == {pair[0] for pair in counts.values()} - {"0"}
+    # With applications, only the details count the writes of Onethrone's own clients.
+    tested = {counts[writer][0] for writer in run.lost_by_application or [OWN]} - {"0"}
+    assert tested <= (lost | {share[0] for share in shares}) - {"0"} <= {pair[0] for pair in counts.values()}
     assert stated(text, r", (\d+) writes\b", r"none of (\d+) acknowledged") <= {counts[OWN][1]}
     if counts[OWN][0] != "0":
         assert not stated(text, "none lost", "lost none", r"none of \d+ acknowledged")
-    if any(pair[0] != "0" for pair in counts.values()):
+    if tested:
         assert not stated(text, "(?i)no (?:acknowledged )?write was lost")
 
 
@@ -208,4 +211,5 @@ def test_one_quantity_has_one_value_in_every_output(run: Planted, tmp_path_facto
         for value, patterns in wordings:
             assert stated(text, *patterns) <= {str(value)}, name
     # The report states everything, so this notices a change of wording that the patterns do not know.
-    assert all(stated(outputs["report"], *patterns) for _, patterns in wordings)
+    expected = wordings[:2] if run.lost_by_application else wordings
+    assert all(stated(outputs["report"], *patterns) for _, patterns in expected)
