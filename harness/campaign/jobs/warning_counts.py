@@ -38,8 +38,13 @@ class WarningCount(msgspec.Struct, frozen=True, omit_defaults=True):
     is_environment: bool = False
     """Whether these warnings are only about the cluster, in runs that test something else."""
 
+    @property
+    def badness(self) -> tuple[bool, bool, tuple[float, ...]]:
+        """A key that is greater for the count whose worst run matters more."""
+        return bool(self.worst), not self.is_environment, self.extent
+
     def __add__(self, other: WarningCount) -> WarningCount:
-        worse = max([self, other], key=lambda count: (bool(count.worst), not count.is_environment, count.extent))
+        worse = other if other.badness > self.badness else self
         # The writes of a subject and those of our own clients must not add up to one number.
         alike = [count for count in (self, other) if count.is_environment == worse.is_environment]
         return msgspec.structs.replace(

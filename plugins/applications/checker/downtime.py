@@ -124,7 +124,7 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
         succeeded,
         len(requests) - succeeded,
         counts.lost if is_counted or counts.lost else None,
-        counts.duplicated if has_list or counts.duplicated else None,
+        counts.duplicated if (has_list and entry.counts_duplicates) or counts.duplicated else None,
         outages,
         downtime_ns=max((outage.counted_ns for outage in outages), default=0),
         max_downtime_s=entry.max_downtime_s,
