@@ -84,7 +84,7 @@ class RecoveryCondition:
     needs_all_events = False
     """Whether the plug-in's facts depend on old reports and faults, so that the watch may never drop them."""
     longest_rest_ns = FOREVER
-    """Limits how long a recovered cluster must stay stable. A fault that it has yet to notice gets its usual time."""
+    """Limits how long a recovered cluster must stay stable. A fault that may yet cause a failover is exempt."""
     needs_all_replicas = True
     """Whether each replica must be ready for a promotion before the next fault. If not, one is enough."""
 

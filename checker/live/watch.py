@@ -341,8 +341,9 @@ class ConvergenceWatch(Watch):
         # A voter that joins may yet depose the leader. A replica cannot, and has a wait of its own.
         role_at = live.elected_at if live.run and live.run.replication else live.joined_at
         rest_ns = share * self._detect_ns
-        if not is_unnoticed:
-            rest_ns = min([rest_ns, *(condition.longest_rest_ns for condition in live.conditions)])
+        limit_ns = min((condition.longest_rest_ns for condition in live.conditions), default=FOREVER)
+        if limit_ns < rest_ns and (not is_unnoticed or _lacks_only_a_replica(live.table)):
+            rest_ns = limit_ns
         return now_ns - max(live.step_at, role_at) >= rest_ns
 
     def answer(self, run: RunOp, now_ns: int) -> str:
@@ -597,6 +598,17 @@ def _first_successor_at(table: Table) -> int:
         return FOREVER
     eligible = (extent for fact, extent in table.rows("caught-up") if fact.host not in settings.ineligible)
     return min((since for extent in eligible for since, _ in extent.may.overlapping(LAST, FOREVER)), default=FOREVER)
+
+
+@derived
+def _lacks_only_a_replica(table: Table) -> bool:
+    """Returns True if the only active fault keeps an asynchronous replica down, which cannot cause a failover."""
+    active = table.faults_at(LAST)
+    if len(active) != 1 or _first_successor_at(table) == FOREVER:
+        return False
+    spare = set(table.run.ensemble).difference(table.hosts("primary", LAST), table.run.coordinators)
+    down = {fact.host for fact in active[0].effects if fact.kind == "down"}
+    return bool(down) and down <= spare
 
 
 @derived
