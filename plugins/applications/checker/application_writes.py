@@ -160,6 +160,8 @@ def _add_stall(table: Table, findings: Findings, name: str, stall: DeliveryGap) 
     )
     if series(table, name).has_polls:
         finding.advice += f". If writes may be this late, raise {_delay_limit(table, name)}"
+    if not stall.is_over and stall.last.asked is None and applications_of(table.run)[name].kind == "http":
+        finding.advice += f". If the list is capped at {plural(stall.last.size, 'value')}, use `lookup` instead"
     findings.append(finding, ["presence"])
 
 

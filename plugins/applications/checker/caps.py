@@ -52,14 +52,14 @@ def _plateau_from(table: Table, name: str) -> int | None:
     if waiting and (_is_round(sizes[-1]) or not _stopped_at_fault(table, name, waiting[0])):
         return position
     lacks_oldest = writes[0].value not in lists.first_seen
-    if lacks_oldest or (not lists.has_polls and not waiting and (sizes[-1] % 50 == 0 or _is_round(sizes[-1]))):
+    if lacks_oldest or (not lists.has_polls and not waiting and _is_round(sizes[-1])):
         return position
     return None
 
 
 def _is_round(size: int) -> bool:
     """Returns True for the lengths at which APIs commonly cut off their answers."""
-    return size % 100 == 0 or size % 250 == 0 or (size >= 256 and size.bit_count() == 1)
+    return size % 50 == 0 or (size >= 256 and size.bit_count() == 1)
 
 
 def _expires_from(lists: ListSeries) -> int | None:
@@ -98,7 +98,7 @@ def _hits(table: Table, name: str) -> Intervals:
     faults = [table.when(*ON_HOSTS, "service-down", of=own), *(extent for _, extent in links)]
     moments = [since for extent in faults for since, _ in (*extent.may, *extent.sure)]
     for fact, extent in table.rows("leads"):
-        moments += [until for _, until in extent.recorded if until < FOREVER]
+        moments += [until for _, until in (*extent.sure, *extent.recorded) if until < FOREVER]
         starts = (since for since, _ in table.when(*ON_HOSTS, of=fact.host).may)
         moments += [since for since in starts if extent.may.touches(since, since)]
     lossy = union(extent.may for kind, extent in links if kind == "degraded")

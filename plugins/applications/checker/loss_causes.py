@@ -51,6 +51,8 @@ def cause(table: Table, name: str, write: Write) -> str:
     held_until = max(until, gone.until) if gone else until
     if _at_risk(table, name).overlapping(since, until) or _wipes(table, name).overlapping(since, held_until):
         return ledger.UNKNOWN
+    if not gone and _unwatched_losses(table, name).overlapping(since, until + _longest_retry_ns(table, name)):
+        return ledger.UNKNOWN
     if gone and not _is_verified(table) and _at_risk(table, name).touches(gone.since - CATCH_UP_NS, gone.until):
         return ledger.UNKNOWN  # the new leader may have lost old data, too
     return APPLICATION
@@ -93,6 +95,18 @@ def _usual_delay_ns(table: Table, name: str) -> int:
     return max(0, median_low(delays or [0]))
 
 
+@derived
+def _longest_retry_ns(table: Table, name: str) -> int:
+    """Returns the longest time by which a write arrived after a later one, as it does if its job is retried."""
+    lists, passed_at, longest_ns = series(table, name), FOREVER, 0
+    if lists.is_lookup:  # the order is that of our own questions
+        return 0
+    for value in sorted(lists.first_seen, reverse=True):
+        passed_at = min(passed_at, lists.seen_at(value))
+        longest_ns = max(longest_ns, lists.seen_at(value) - passed_at)
+    return longest_ns
+
+
 # ---- what else may have lost it --------------------------------------------------------------------------------------
 
 
@@ -114,6 +128,13 @@ def _at_risk(table: Table, name: str) -> Intervals:
         risky = tails | table.when("booting", "assumed", of=host).may | _near_own_losses(table, host)
         times.append(risky - delivery.unreachable(table, name, host) - table.when("down", "paused", of=host).sure)
     return union([*times, _near_own_losses(table, None)])
+
+
+@derived
+def _unwatched_losses(table: Table, name: str) -> Intervals:
+    """Returns when a leader in reach was losing writes, but no list showed which of the application's it had got."""
+    losing = union(_losing(table, name, host) for host in table.run.ensemble)
+    return Intervals(span for span in losing if not _rollbacks(table, name).touches(*span))
 
 
 def _unsafe_tail(table: Table, host: str, since: int, until: int) -> Span:

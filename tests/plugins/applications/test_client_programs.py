@@ -111,7 +111,7 @@ def test_partitions_affect_an_application_and_its_policy_restarts_it() -> None:
     partition = next(op for op in ops if op.f == "partition")
     assert "program" in partition.value["grudge"]["n1"]
     assert any(op.via == "web" and op.type == "fail" for op in ops if op.time > partition.time)
-    assert any(op.f == "app-list" and op.type == "ok" for op in ops)
+    assert any(op.f == "app-list" and op.type == "ok" and "is_final" not in op.value for op in ops)
     assert "a banner on stdout" in (results / "services/program/service.log").read_text()
 
 

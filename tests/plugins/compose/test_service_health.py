@@ -78,5 +78,6 @@ def test_a_test_reaches_services_by_name_while_its_application_gets_traffic(tmp_
         with cluster.kill("etcd1"):
             cluster.wait_until(lambda: cluster.status()["etcd1"].role == "down")
         cluster.wait_until(lambda: cluster.logs("twice").count("connected to etcd1") == 2)
-    assert [op.type for op in read(cluster.folder) if op.f == "app-list"] == ["invoke", "ok"] * 2
+    final = [op.type for op in read(cluster.folder) if op.f == "app-list" and "is_final" not in (op.value or ())]
+    assert final == ["invoke", "ok"] * 2
     assert [warning.code for warning in cluster.result.verdict.warnings] == ["application-duplicate-write"]

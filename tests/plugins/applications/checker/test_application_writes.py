@@ -81,13 +81,13 @@ def test_a_write_with_an_unknown_outcome_may_be_listed_or_not(unknown_listed: ra
     ],
 )
 def test_only_what_the_user_rules_out_fails(rules_out: list[str], lost: str, duplicate: str, tmp_path: Path) -> None:
-    verdict = failover(ACKNOWLEDGED - {10}, repeats=[21], rules_out=rules_out).check(tmp_path)
+    verdict = failover(ACKNOWLEDGED - {19}, repeats=[21], rules_out=rules_out).check(tmp_path)
     assert levels(verdict) == {"lost-write": lost, "application-duplicate-write": duplicate}
 
 
 def test_the_application_is_responsible_if_the_primary_kept_a_later_write(tmp_path: Path) -> None:
     (finding,) = result_of(failover(ACKNOWLEDGED - {10}).check(tmp_path)).findings
-    assert finding.causes == ["application"]
+    assert (finding.causes, finding.level) == (["application"], "failure")
 
 
 def test_the_application_is_responsible_for_what_it_acknowledged_without_a_primary(tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_the_cluster_is_responsible_only_between_two_of_its_own_losses(
 
 @pytest.mark.parametrize(
     ("has_two_primaries", "unreachable", "cause"),
-    [(False, "n1", "unknown"), (False, "n2", "cluster"), (True, "d1", "unknown"), (True, "n2", "cluster")],
+    [(False, "n1", "application"), (False, "n2", "cluster"), (True, "d1", "unknown"), (True, "n2", "cluster")],
 )
 def test_the_cluster_is_responsible_only_if_the_write_had_to_go_to_the_losing_primary(
     has_two_primaries: bool, unreachable: str, cause: str, tmp_path: Path
@@ -143,8 +143,8 @@ def test_the_cluster_is_not_blamed_while_a_bad_link_may_have_caused_an_error(tmp
 
 
 def test_a_list_that_may_be_capped_proves_nothing_against_the_application(tmp_path: Path) -> None:
-    (finding,) = result_of(failover(ACKNOWLEDGED - {5, 10, 40, 45}).check(tmp_path)).findings
-    assert (finding.causes, "page size" in finding.advice) == (["unknown"], True)
+    result = result_of(failover(ACKNOWLEDGED - {5, 10, 40, 45}).check(tmp_path))
+    assert (result.findings, [reason.code for reason in result.inconclusive]) == ([], ["incomplete-list"])
 
 
 def test_a_search_for_the_applications_loss_does_not_settle_for_the_clusters(tmp_path: Path) -> None:
@@ -175,9 +175,9 @@ def test_a_loss_within_the_newest_page_does_not_make_the_older_writes_lost(tmp_p
     assert [reason.code for reason in result_of(verdict).inconclusive] == ["incomplete-list"]
 
 
-def test_a_list_that_ends_at_a_fault_has_lost_writes(tmp_path: Path) -> None:
+def test_a_list_that_ends_at_a_fault_has_stalled(tmp_path: Path) -> None:
     (finding,) = result_of(failover(range(1, 20)).check(tmp_path)).findings
-    assert finding.numbers["lost"] == 35
+    assert (finding.code, finding.level, finding.numbers["writes"]) == ("application-stalled", "failure", 35)
 
 
 def test_without_a_final_list_the_run_is_inconclusive(tmp_path: Path) -> None:
@@ -190,6 +190,17 @@ def test_without_a_final_list_the_run_is_inconclusive(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("applied", "expected"), [([], {}), ([21], {"application-refused-write-applied": "warning"})])
 def test_a_refused_write_must_not_be_listed(applied: list[int], expected: dict[str, str], tmp_path: Path) -> None:
     assert levels(failover([*ACKNOWLEDGED, *applied], in_outage="fail").check(tmp_path)) == expected
+
+
+def test_failed_requests_are_counted_by_how_they_failed_and_whether_they_were_stored(tmp_path: Path) -> None:
+    builder = failover([*ACKNOWLEDGED, 21, 22, 60])
+    failures: list[tuple[int, Any, str]] = [(60, "info", "no answer in time"), (61, "fail", "HTTP 429")]
+    for value, outcome, error in failures:
+        builder.add(2_000_000 + value, "invoke", "app-write", value, at=59.7, via="api")
+        builder.add(2_000_000 + value, outcome, "app-write", value, at=59.8, via="api", error=error)
+    (summary,) = summaries_of(builder.check(tmp_path))
+    counts = [(one.count, one.stored) for one in (summary.timed_out, summary.refused, summary.errors)]
+    assert counts == [(1, 1), (1, 0), (5, 2)]
 
 
 def test_a_malformed_list_is_refused(tmp_path: Path) -> None:

@@ -28,13 +28,17 @@ STALLED = RECORDED / "stalled-consumer.jsonl.gz"
 """The consumer of a Redis list stops for good in the first failover."""
 
 
+DIED_AT_128 = Path(__file__).parent / "recorded/writer-died-after-128-writes.jsonl.gz"
+"""A background writer dies in a failover, when the list happens to have a length that could be a page size."""
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("fail_on", "accept"), [("lost-write", "lost-write:cluster"), ("application-lost-write", "lost-write")]
 )
 def test_losses_that_only_coincide_with_the_clusters_are_not_accepted_with_them(fail_on: str, accept: str) -> None:
     verdict = check(SWALLOWED, policy=WarningPolicy((fail_on,), (accept, "two-primaries")))
-    assert [counts.lost_by for counts in verdict.writes] == [{"cluster": 363}, {"unknown": 8}]
+    assert [counts.lost_by for counts in verdict.writes] == [{"cluster": 363}, {"application": 1, "unknown": 7}]
     assert [violation.service for violation in verdict.violations] == ["swallow"]
     assert "Cause unknown" in verdict.violations[0].message
     # The client only seemed to work again after 1.0 s. The cluster needed longer.
@@ -42,13 +46,14 @@ def test_losses_that_only_coincide_with_the_clusters_are_not_accepted_with_them(
 
 
 @pytest.mark.slow
-def test_fail_on_lost_write_covers_the_writes_of_an_application() -> None:
-    for fail_on, failing in [((), {"queue"}), (("lost-write",), {"queue", "graphql"})]:
-        assert {one.service for one in check(ON_ETCD, policy=WarningPolicy(fail_on)).violations} == failing
+@pytest.mark.parametrize(("path", "count"), [(ON_ETCD, 444), (STALLED, 347), (DIED_AT_128, 124)])
+def test_writes_that_stop_arriving_fail_the_run_even_with_only_a_final_list(path: Path, count: int) -> None:
+    (stall,) = (one for one in check(path, policy=WarningPolicy()).violations if one.code == "application-stalled")
+    assert stall.numbers["writes"] == count
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("path", "name"), [(ON_ETCD, "queue"), (STALLED, "app")])
+@pytest.mark.parametrize(("path", "name"), [(ON_ETCD, "graphql"), (SWALLOWED, "swallow")])
 def test_a_loss_has_one_count_and_its_first_and_last_time(path: Path, name: str) -> None:
     *writes, final = (op for op in read(path) if op.via == name and op.type == "ok")
     listed = {value for first, last in final.value["values"] for value in range(first, last + 1)}

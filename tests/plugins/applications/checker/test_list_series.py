@@ -1,0 +1,162 @@
+"""What the lists that are read during a run prove: late, lost and stalled writes, and capped lists."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.loading import load
+from onethrone.harness.workloads.operations import ranges
+from onethrone.plugins.applications.checker import ledger
+from onethrone.plugins.applications.checker.verdict_part import summaries_of
+from tests.checker.history_builder import partition
+from tests.checker.primary_builder import PrimaryHistoryBuilder
+from tests.plugins.applications.checker.test_application_recovery import waits_end_s
+from tests.plugins.applications.checker.test_application_writes import result_of
+
+Lists = Callable[[int], list[int]]
+"""Returns the list at the end of a second. The application acknowledges the number of each second."""
+
+
+def without(values: Collection[int], since: int = 0, until: int = 99) -> Lists:
+    return lambda now: [value for value in range(1, now + 1) if not (value in values and since <= now < until)]
+
+
+def polled(
+    lists: Lists, cluster_loses: Collection[int] = (), ends: bool = True, looks_up: bool = False, **entry: Any
+) -> PrimaryHistoryBuilder:
+    """n1 is killed at 20 s, n2 replaces it at 24 s, and the traffic ends at 70 s."""
+    services = {
+        name: {"sid": sid, "role": "service", "name": name, "used_by": users}
+        for sid, name, users in [(20, "api", []), (21, "worker", []), (22, "queue", ["api", "worker"])]
+    }
+    application = {"kind": "http", "host": "api", "lists": True, "timeout_s": 10, "max_delay_s": 20} | entry
+    run = {"ensemble": services, "applications": {"api": application}, "other_clients": ["worker"]}
+    builder = PrimaryHistoryBuilder(run=run)
+    builder.writes("n1", 1, 1, 20)
+    builder.kill("n1", 20, 30)
+    builder.promote("n2", 24)
+    builder.writes("n2", 25, 25, 72)
+    builder.streams("n1", "n2", 31)
+
+    def add_list(second: int, at: float, is_final: bool) -> None:
+        listed = lists(second)
+        repeats = sorted({value for value in listed if listed.count(value) > 1})
+        value = {"values": ranges(listed), "repeats": repeats, "is_final": is_final}
+        if looks_up:
+            asked = range(1 if is_final else max(1, second - 8), second + 1)
+            value |= {"asked": ranges(asked), "values": ranges(set(listed).intersection(asked))}
+        builder.add(2_000_001, "invoke", "app-list", at=at, via="api")
+        builder.add(2_000_001, "ok", "app-list", value, at=at + 0.05, via="api")
+
+    for second in range(1, 70):
+        builder.add(2_000_000, "invoke", "app-write", second, at=second + 0.5, via="api")
+        builder.add(2_000_000, "ok", "app-write", second, at=second + 0.6, via="api")
+        add_list(second, second + 0.8, is_final=False)
+    if not ends:
+        return builder
+    add_list(69, 71.5, is_final=True)
+    kept = ranges({*range(1, 20), *range(25, 72)}.difference(cluster_loses))
+    return builder.finish(70, n1=kept, n2=kept)
+
+
+def outcome(builder: PrimaryHistoryBuilder, folder: Path) -> list[str]:
+    result = result_of(builder.check(folder))
+    findings = [" ".join([one.level, one.code, *one.causes]) for one in result.findings]
+    return findings + [reason.code for reason in result.inconclusive]
+
+
+OWN_LOSS, UNKNOWN_LOSS = "failure lost-write application", "warning lost-write unknown"
+STALL = "failure application-stalled"
+CASES: dict[str, tuple[Lists, list[str]]] = {
+    "late": (without([10], until=50), []),
+    "stale for a while": (without(range(35, 50), 40, 45), []),
+    "dropped": (without([10]), [OWN_LOSS]),
+    "dropped in the failover": (without([21, 22]), [OWN_LOSS]),
+    "dropped from a cache": (without([38, 39], since=45), [OWN_LOSS]),
+    "too young to be lost": (without([60]), ["writes-pending"]),
+    "stored later, on the old primary": (without(range(14, 20)), [UNKNOWN_LOSS]),
+    "worker died": (without(range(20, 70)), [STALL]),
+    "worker hung": (without(range(20, 70), until=65), [STALL]),
+    "worker was slow": (without(range(20, 70), until=45), []),
+    "oldest 13": (lambda now: without(())(now)[:13], ["incomplete-list"]),
+    "newest 19": (lambda now: without(())(now)[-19:], ["incomplete-list"]),
+    "about the newest 19": (lambda now: without(())(now)[-19 - now % 3 :], ["incomplete-list"]),
+    "any 37": (lambda now: sorted(range(1, now + 1), key=lambda n: (n - 1) * 29 % 68)[:37], ["incomplete-list"]),
+    "dropped before the cap": (lambda now: without([5])(now)[:47], [OWN_LOSS, "incomplete-list"]),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_series_of_lists_decides_what_a_missing_write_means(case: str, tmp_path: Path) -> None:
+    lists, expected = CASES[case]
+    assert outcome(polled(lists), tmp_path) == expected
+
+
+@pytest.mark.parametrize("case", ["late", "dropped", "dropped from a cache", "worker died"])
+def test_lookups_prove_the_same_as_lists(case: str, tmp_path: Path) -> None:
+    lists, expected = CASES[case]
+    assert outcome(polled(lists, looks_up=True), tmp_path) == expected
+
+
+@pytest.mark.parametrize(("limit", "level"), [(1, "failure"), (2, "warning")])
+def test_the_user_can_tolerate_some_losses(limit: int, level: str, tmp_path: Path) -> None:
+    assert outcome(polled(without([5, 10]), max_lost_writes=limit), tmp_path) == [f"{level} lost-write application"]
+
+
+def test_a_rollback_is_dated_and_blamed_on_the_cluster(tmp_path: Path) -> None:
+    (finding,) = result_of(polled(without([17, 18, 19], since=25), [17, 18, 19]).check(tmp_path)).findings
+    assert (finding.level, finding.causes) == ("warning", ["cluster"])
+    assert "3 writes were listed, and disappeared between 24.8 s and 25.9 s" in finding.message
+
+
+@pytest.mark.parametrize(("retried", "expected"), [([], OWN_LOSS), ([3], UNKNOWN_LOSS)])
+def test_a_retry_may_have_gone_to_a_primary_that_lost_it(retried: list[int], expected: str, tmp_path: Path) -> None:
+    builder = polled(lambda now: without([8, *retried] if now < 13 else [8])(now), range(15, 20))
+    assert outcome(builder, tmp_path) == [expected]
+
+
+@pytest.mark.parametrize(("killed_s", "expected"), [(11, UNKNOWN_LOSS), (15, OWN_LOSS)])
+def test_a_write_may_have_been_in_a_queue_that_we_killed(killed_s: int, expected: str, tmp_path: Path) -> None:
+    builder = polled(without([10]))
+    builder.kill("queue", killed_s, killed_s + 1)
+    assert outcome(builder, tmp_path) == [expected]
+
+
+@pytest.mark.parametrize("isolated", ["worker", "n1"])
+def test_writes_are_not_due_while_a_worker_or_a_readable_replica_is_cut_off(isolated: str, tmp_path: Path) -> None:
+    builder = polled(CASES["worker hung"][0])
+    builder.hit(partition(isolated, "n2"), 35, 60)
+    assert outcome(builder, tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    ("lists", "lost", "expected"),
+    [
+        (without([10]), 1, [OWN_LOSS]),
+        (without([18, 19], since=25), 2, [UNKNOWN_LOSS]),
+        (lambda now: [*without([18], since=69)(now), now - 1 or 1], None, []),
+    ],
+    ids=["dropped", "rolled back", "paging skips and repeats"],
+)
+def test_an_interrupted_run_reports_a_loss(lists: Lists, lost: int | None, expected: list[str], tmp_path: Path) -> None:
+    builder = polled(lists, ends=False)
+    assert outcome(builder, tmp_path) == [*expected, "no-final-read"]
+    assert summaries_of(builder.check(tmp_path))[0].lost == lost
+
+
+@pytest.mark.parametrize(
+    ("missing", "wait_s"), [([], 0), ([17, 18], 0), ([17, 18, 19], 0), ([60], 49), ([69], 58), ([2, 60], 0)]
+)
+def test_the_final_wait_lasts_only_while_the_result_can_change(missing: list[int], wait_s: int) -> None:
+    builder = polled(without(missing), [17, 18, 19], max_delay_s=60)
+    assert round(ledger.patience_ns(load(builder.ops), "api") / 1e9) == wait_s
+
+
+@pytest.mark.parametrize(("arrive_s", "earliest_s", "latest_s"), [(26, 32, 40), (45, 46, 47), (99, 54, 60)])
+def test_a_wait_lasts_until_writes_arrive_or_have_stalled(arrive_s: int, earliest_s: int, latest_s: int) -> None:
+    (end_s,) = waits_end_s(polled(without(range(20, 70), until=arrive_s), ends=False), 32)
+    assert earliest_s <= end_s <= latest_s
