@@ -95,15 +95,16 @@ def _may_be_cap(table: Table, name: str, gap: DeliveryGap) -> bool:
 def _add_missing(table: Table, name: str, write: Write, found: WriteFates) -> None:
     """Marks a missing write as lost, or adds it to the hidden or the pending ones."""
     lists, position = series(table, name), caps.full_from(table, name)
-    write.cause = loss_causes.cause(table, name, write)
-    if position is not None and not _is_beyond_doubt(table, name, write):
-        # Only the lists from before the cap count.
-        complete = lists.observations[max(0, position - 2) : position]
+    latest = complete = lists.latest(write.value)
+    is_capped = position is not None and not _is_beyond_doubt(table, name, write)
+    if position is not None and is_capped:  # only the lists from before the cap count
         was_seen_later = lists.first_seen.get(write.value, -1) >= position
-        if was_seen_later or not complete or _time_left_ns(table, name, write, complete) > 0:
-            found.hidden.append(write)
-            return
-    if not (latest := lists.latest(write.value)):
+        complete = [] if was_seen_later else lists.observations[max(0, position - 2) : position]
+    if not complete or complete[-1].asked_at < write.answer.time:
+        found.hidden.append(write)
+        return
+    write.cause = loss_causes.cause(table, name, write)
+    if is_capped and _time_left_ns(table, name, write, complete) > 0:
         found.hidden.append(write)
     elif (left_ns := _time_left_ns(table, name, write, latest)) > 0:
         found.pending.append(PendingWrite(write, left_ns))

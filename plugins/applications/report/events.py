@@ -18,7 +18,6 @@ from onethrone.plugins.applications.checker.ops import (
     APPLICATION_LIST,
     APPLICATION_READ,
     APPLICATION_WRITE,
-    OF_APPLICATIONS,
 )
 from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
@@ -56,7 +55,8 @@ def _outage(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEven
     if finding.since is None or finding.until is None or "cluster_s" not in finding.numbers:
         return
     yield RunEvent(finding.since, f"the outage of {name} begins", "outage")
-    failed = [op for op in evidence.failed_requests if op.f in OF_APPLICATIONS and op.via == name]
+    requests = (APPLICATION_WRITE, APPLICATION_READ)
+    failed = [op for op in evidence.failed_requests if op.f in requests and op.via == name]
     yield from most_common_error(failed, finding)
     ending = "works again" if "recovered_s" in finding.numbers else "has still not recovered"
     yield RunEvent(finding.until, f"{name} {ending}", "outage")

@@ -30,7 +30,12 @@ _EXPLANATIONS = {
     ),
     "incomplete-list": (
         "The application listed only some of its values, so lost writes were not counted.",
-        "Raise the limit in the `list` request, or set `next_page`.",
+        "Raise the limit in the `list` request, set `next_page`, or use `lookup`. A client program must answer "
+        "`read_all` with all of its values. If the list has no cap, look for a worker that has stopped.",
+    ),
+    "writes-pending": (
+        "Some acknowledged writes were missing when the run ended, but they may only have been late.",
+        "Let the run finish, or lower max_delay_s if your writes are never that late.",
     ),
 }
 
