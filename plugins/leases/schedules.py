@@ -46,7 +46,9 @@ class LeaseScheduleRules(ScheduleRules):
 
     def usual_fault_types(self, has_spares: bool = False, backends: Collection[str] = ()) -> list[str]:
         # A replicated database's coordinators also look up names, and no deadline allows for that.
-        left_out = dns_rounds.DNS_FAULT_TYPES if self.profile.replication else ()
+        left_out = set(dns_rounds.DNS_FAULT_TYPES if self.profile.replication else ())
+        if self.profile.features.step_down_loses_writes:  # it would lose the lease of a correct candidate
+            left_out.add("step-down")
         return [name for name in usual_store_faults(self.plugins) if name not in left_out]
 
     def generate(self, capabilities: HostBackends, run: Mapping[str, Any]) -> Schedule:

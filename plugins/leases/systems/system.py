@@ -32,6 +32,7 @@ from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.interface import (
     BOOT_DEADLINE_S,
     Ensemble,
+    Features,
     GuaranteeSpec,
     Profile,
     ServerPort,
@@ -161,6 +162,7 @@ class LeaseSystem:
                 run_s=default_lease_limit_s(terms.duration_s, self._store_count, self._store_detect_s(store)),
             ),
             words=Vocabulary.of(epoch=store.words.epoch),
+            features=Features(step_down_loses_writes=store.features.step_down_loses_writes),
             complete_reports=store.complete_reports,
             reports_from=store.reports_from,
             settings=file.settings,

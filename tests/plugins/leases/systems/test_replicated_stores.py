@@ -9,6 +9,7 @@ import pytest
 
 from onethrone.harness.plan.schema import host_names, roles_of, system_of
 from onethrone.harness.runs.options import plan_of
+from onethrone.harness.runs.scheduling.run_schedule import usual_fault_types
 from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.nemesis.fault_types.interface import FaultSpec
 from onethrone.nemesis.faults import resolve
@@ -115,3 +116,10 @@ def test_a_schedule_begins_with_three_failovers_of_a_replicated_database() -> No
 def test_a_proxy_does_not_bridge_a_partition(shape: str) -> None:
     fault = FaultSpec(id="f1", type="partition", at_s=1, targets="working", shape=shape)
     assert {"n1", "n2", "n3", "etcd", "proxy"} <= set(resolve(fault, VIEW, 1).grudge["n5"])
+
+
+@pytest.mark.parametrize(("store", "steps_down"), [("redis-sentinel", False), ("patroni", True)])
+def test_a_step_down_that_would_lose_the_lease_is_no_default(store: str, steps_down: bool) -> None:
+    with ExitStack() as stack:
+        plan, _ = plan_of({"candidate": "sleep 9", "store": store}, stack, dry_run=True)
+        assert ("step-down" in usual_fault_types(system_of(plan))) is steps_down
