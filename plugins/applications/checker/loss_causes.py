@@ -31,6 +31,7 @@ from onethrone.checker.violations import client_writes
 from onethrone.plugins.applications.checker import delivery
 from onethrone.plugins.applications.checker.observations import series
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS
+from onethrone.plugins.applications.checker.switchovers import switchovers
 
 APPLICATION: Final = "application"
 """The cause of a loss that provably happened outside the cluster."""
@@ -46,6 +47,8 @@ def cause(table: Table, name: str, write: Write) -> str:
         return ledger.UNKNOWN
     since, until = write.request.time, _stored_by(table, name, write)
     if _went_to_losing_leader(table, name, write) or _was_rolled_back(table, name, write):
+        return ledger.CLUSTER
+    if _before_moving(table, name).touches(since, write.answer.time):
         return ledger.CLUSTER
     gone = series(table, name).vanished.get(write.value)
     held_until = max(until, gone.until) if gone else until
@@ -192,6 +195,23 @@ def _went_to_losing_leader(table: Table, name: str, write: Write) -> bool:
     leading = table.hosts("leads", since, until + ROLE_LAG_NS)
     reachable = [host for host in leading if delivery.unreachable(table, name, host).gaps(since, until)]
     return bool(reachable) and not any(_losing(table, name, host).gaps(since, until) for host in reachable)
+
+
+@derived
+def _before_moving(table: Table, name: str) -> Intervals:
+    """Returns when the old leader of a planned failover was losing our writes, and an application had not moved yet.
+
+    Sentinel promotes a replica before it tells any client, and breaks no connection to the old primary. So both are in
+    reach, but an application counts as using the old one until one of its writes survives.
+    """
+    spans = []
+    for one in switchovers(table):
+        for tenure in table.when("leads", of=one.old).may.overlapping(one.fault.since, one.fault.since + 1):
+            since, _ = _unsafe_tail(table, one.old, *tenure)
+            if one.new and (losing := _losing(table, name, one.old).within(one.fault.since, one.until).spans):
+                kept_at = (write.request.time for write in _kept(table, name) if write.request.time > losing[0][0])
+                spans.append((max(since, one.fault.since), min(next(kept_at, FOREVER), losing[-1][1])))
+    return Intervals(spans)
 
 
 def _was_rolled_back(table: Table, name: str, write: Write) -> bool:

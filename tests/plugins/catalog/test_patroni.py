@@ -171,3 +171,24 @@ def test_only_a_line_about_a_setting_is_a_refused_promotion(message: str, settin
     parser = registry.create("patroni", None, ENSEMBLE).server("n1").parser()
     reports = parser.parse(f"2027-01-02 03:58:39,619 INFO: {message}")
     assert [report.setting for report in reports if isinstance(report, PromotionRefused)] == settings
+
+
+@pytest.mark.parametrize(
+    ("n2", "n3", "expected"),
+    [
+        ({"lag": 500}, {}, ["n3", "n2"]),
+        ({"lag": "unknown"}, {"lag": 500}, ["n3", "n2"]),
+        ({}, {"role": "sync_standby", "lag": 500}, ["n3"]),
+        ({"tags": {"nofailover": True}}, {}, ["n3"]),
+        ({"tags": {"failover_priority": 0}}, {"tags": {"failover_priority": 2}}, ["n3"]),
+    ],
+)
+def test_a_switchover_names_an_eligible_candidate(
+    n2: dict[str, Any], n3: dict[str, Any], expected: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("psycopg2", "yaml"):  # only a host has them
+        monkeypatch.setitem(sys.modules, module, Mock())
+    script = runpy.run_path(str(ROOT / "plugins/catalog/patroni/patroni_client.py"))
+    replica = {"role": "replica", "lag": 0}
+    members = [{"name": "n1", "role": "leader"}, {"name": "n2", **replica, **n2}, {"name": "n3", **replica, **n3}]
+    assert [member["name"] for member in script["candidates"](members, "n1")] == expected

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.model.results import Result
+from onethrone.harness.workloads.operations import ranges
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
@@ -14,10 +15,10 @@ from tests.checker.primary_builder import PrimaryHistoryBuilder
 REFUSAL = "refused: NOGOODSLAVE No suitable replica to promote"
 
 
-def asked(answer: str | None, down_s: range = range(0)) -> PrimaryHistoryBuilder:
+def asked(answer: str | None, down_s: range = range(0), lists: bool = False) -> PrimaryHistoryBuilder:
     """n1 is asked to step down at 30 s. The application's requests fail in the seconds `down_s`."""
     api = {"sid": 20, "role": "service", "name": "api", "used_by": []}
-    run = {"ensemble": {"api": api}, "applications": {"api": {"kind": "http", "host": "api"}}}
+    run = {"ensemble": {"api": api}, "applications": {"api": {"kind": "http", "host": "api", "lists": lists}}}
     builder = PrimaryHistoryBuilder(run=run, settle_s=13)
     for step, at in (("start", 30), ("stop", 31)):
         value = {"fault": "ask", "hosts": ["n1"], "effects": [], "step": step}
@@ -69,3 +70,21 @@ def test_other_failed_requests_test_nothing(answer: str | None, killed: str, at:
     result = result_of(builder, tmp_path)
     assert (result.status, result.findings) == ("not tested", [])
     assert why in result.inconclusive[0].message
+
+
+@pytest.mark.parametrize(("lost", "cause"), [({32, 33}, "cluster"), ({37, 38}, "unknown"), ({50, 51}, "application")])
+def test_an_old_primary_that_stays_writable_loses_the_first_writes(lost: set[int], cause: str, tmp_path: Path) -> None:
+    builder = asked("accepted: OK", lists=True)
+    builder.writes("n1", 1, 1, 42)
+    builder.promote("n2", 32)
+    for second in range(32, 62):
+        builder.create(100 + second, second + 0.4, "ok", "n2")
+    builder.streams("n1", "n2", 42)
+    for second in range(1, 60):
+        builder.add(2000 + second, "invoke", "app-write", second, at=second + 0.5, via="api")
+        builder.add(2000 + second, "ok", "app-write", second, at=second + 0.6, via="api")
+    builder.add(2000, "invoke", "app-list", at=61.5, via="api")
+    builder.add(2000, "ok", "app-list", {"values": ranges({*range(1, 60)} - lost), "repeats": []}, at=61.6, via="api")
+    kept = [[1, 31], [132, 161]]
+    (summary,) = summaries_of(builder.finish(n1=kept, n2=kept).check(tmp_path))
+    assert summary.lost_by[cause] == summary.lost == 2
