@@ -19,7 +19,7 @@ from onethrone.harness import ConnectionRefused
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.operations import ClientOperations
 from onethrone.plugins.applications.http_client import HttpClient, HttpRequests
-from onethrone.plugins.applications.runs import traffic
+from onethrone.plugins.applications.runs import lists, traffic
 from onethrone.plugins.applications.runs.traffic import ApplicationTraffic
 from tests.support.deadlines import wait_until
 
@@ -84,8 +84,8 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
-    for name in ("PATIENCE_S", "STABLE_S", "RETRY_PAUSE_S"):
-        monkeypatch.setattr(traffic, name, 0.05)
+    monkeypatch.setattr(traffic, "RETRY_PAUSE_S", 0.05)
+    monkeypatch.setattr(lists, "POLL_S", 0.05)
     monkeypatch.setattr(traffic, "BATCH_S", 60.0)
     with Shop() as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
@@ -161,8 +161,9 @@ def test_the_final_list_has_the_values_and_the_duplicates(shop: Shop, fields: di
     sender.send_one()
     sender.send_batch()
     shop.orders.append(f"order-{FIRST + 3}")
-    assert sender.final() is None
-    assert ops[-1][1:4] == ("ok", "app-list", {"values": [[FIRST, FIRST + 120]], "repeats": [FIRST + 3]})
+    assert sender.final(60, lambda: 0.0) is None
+    listed = {"values": [[FIRST, FIRST + 120]], "repeats": [FIRST + 3], "size": 123}
+    assert ops[-1][1:4] == ("ok", "app-list", listed)
 
 
 def test_a_value_may_follow_a_dot_in_a_name(shop: Shop) -> None:

@@ -63,4 +63,4 @@ def test_a_loss_has_one_count_and_its_first_and_last_time(path: Path, name: str)
     assert f"from {lost[0].time / 1e9:.1f} s to {lost[-1].time / 1e9:.1f} s" in finding.message
     text = " ".join(f"{conclusion(path, verdict)} {finding.message}".split())
     assert set(re.findall(rf"(\d+) of {len(writes)} acknowledged", text)) == {str(len(lost))}
-    assert re.findall(rf"{name} got .*?; (\d+) acknowledged writes lost", text) == [str(len(lost))]
+    assert re.findall(rf"lost writes (\d+) of {len(writes)}", text) == [str(len(lost))]
