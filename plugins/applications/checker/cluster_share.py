@@ -38,6 +38,11 @@ def cluster_recovered_at(table: Table, since: int, until: int) -> int:
     return recovered_at
 
 
+def was_cluster_down_before(table: Table, since: int) -> bool:
+    """Returns True if the cluster had been down for a while when an application's outage began."""
+    return not _cluster_outages(table).gaps(since - writes.GAP_NS, since)
+
+
 def _is_explained(table: Table, since: int, until: int) -> bool:
     """Returns True if a gap in the cluster's service has a fault step or a leader change, or began without a leader.
 

@@ -18,7 +18,12 @@ from onethrone.plugins.applications.checker import gaps, late_errors, observatio
 from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
-from onethrone.plugins.applications.checker.cluster_share import cluster_recovered_at, failed_share, has_failover
+from onethrone.plugins.applications.checker.cluster_share import (
+    cluster_recovered_at,
+    failed_share,
+    has_failover,
+    was_cluster_down_before,
+)
 from onethrone.plugins.applications.checker.outages import Outage, commonest_error, sent
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
 from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S, applications_of
@@ -46,6 +51,8 @@ class ApplicationOutage(msgspec.Struct, frozen=True):
     """For how long after `cluster_recovered_at` faults were acting on the application's route to the leader."""
     is_planned: bool = False
     """Whether it began during a planned failover."""
+    was_cluster_down_before: bool = False
+    """Whether the cluster's own outage began earlier, so that its share is less than the time it took to recover."""
     counted_ns: int = 0
     """The part that counts against `max_downtime_s`, because a working leader was within reach."""
 
@@ -183,6 +190,7 @@ def _describe(table: Table, application: TestedApplication, outage: Outage) -> A
         error=commonest_error(later)[0] or commonest_error(outage.requests)[0],
         failed_share=failed_share(outage, recovered_at, until),
         blocked_ns=_blocked_ns(table, application, recovered_at, until),
+        was_cluster_down_before=was_cluster_down_before(table, since),
         counted_ns=gaps.downtime_gap(table, application, outage).downtime(table).length_ns,
     )
 

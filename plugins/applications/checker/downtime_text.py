@@ -83,20 +83,22 @@ def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
     if not cluster or describe_cluster(cluster) != cluster:
         cluster = "the cluster"
     cluster_ns, own_ns = shares_ns(outage)
+    verb = "was still unavailable for" if outage.was_cluster_down_before else "recovered in"
+    recovery = f"{cluster} {verb} {_format(cluster_ns)}"
     if outage.blocked_ns >= OUTAGE_MIN_NS:
-        start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
+        start = recovery if cluster_ns else f"{cluster} kept serving"
         start += f", but a fault disrupted the route to it for {_format(blocked_ns(outage))}"
         extra = f"another {_format(own_ns)}" if own_ns else "no extra time"
         return f"{start}; {name} needed {extra}" if outage.is_over else f"{start}; {name} never recovered"
     if outage.failed_share < 1 and own_ns:
-        start = f"{cluster} recovered in {_format(cluster_ns)}" if cluster_ns else f"{cluster} kept serving"
+        start = recovery if cluster_ns else f"{cluster} kept serving"
         period = f"for {'another ' if cluster_ns else ''}{_format(own_ns)}"
         ending = "" if outage.is_over else ", until the run ended"
         return f"{start}; {name} failed {outage.failed_share:.0%} of its requests {period}{ending}"
     if not cluster_ns:
         start = f"{cluster} kept serving"
         return start if outage.is_over else f"{start}; {name} never recovered"
-    start = f"{cluster} recovered in {_format(cluster_ns)}"
+    start = recovery
     if own_ns:
         later = f"was still down {_format(own_ns)} later, when the run ended"
         return f"{start}; {name} {f'needed another {_format(own_ns)}' if outage.is_over else later}"
