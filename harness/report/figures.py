@@ -146,4 +146,6 @@ def _failovers(verdict: Verdict) -> KeyFigure | None:
     if verdict.failovers is None:
         return None
     label = "failover tested" if verdict.failovers == 1 else "failovers tested"
+    if verdict.subjects:  # their planned failovers have a figure too
+        label = f"unplanned {label}"
     return KeyFigure(f"{verdict.failovers:,}", label, link="elections" if verdict.failovers else "")

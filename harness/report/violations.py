@@ -257,6 +257,7 @@ def violation_data(finding: ViolationRecord, words: Vocabulary, row: ViolationRo
         "message": visible(finding.message),
         "op": finding.ops[0] if finding.ops else 0,
         **({"application": visible(finding.service), "mark": mark_of(finding)} if finding.service else {}),
+        **({"isEnvironment": True} if finding.is_environment else {}),
         **({"quorumless": list(map(visible, finding.servers))} if finding.guarantee == "stepping-down" else {}),
     }
 

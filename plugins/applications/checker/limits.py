@@ -71,6 +71,8 @@ class LimitTable:
         worst = max(own.outages, key=lambda outage: outage.counted_ns, default=None)
         if worst and length(worst) != measured:  # the other rows have the whole length
             note = f"with a {self.run.words.leader} within reach, in an outage of {length(worst)}"
+        if status == "passed" and seconds(own.downtime_ns) > self._entry.max_downtime_s:
+            note = "the faults explain part of it; `check -v` has the sum"
         if self._findings(["application-exited"]):
             measured, note = "exited", "a service of the application exited, and stayed down"
         elif not own.succeeded:
