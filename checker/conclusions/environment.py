@@ -44,7 +44,8 @@ def set_aside(result: Result, guarantee: Guarantee, run: RunOp) -> None:
         return
     result.inconclusive[:0] = outages[:1]
     result.needs_proof |= bool(outages)
-    result.valid = "unknown" if result.inconclusive else True
+    if outages or result.valid is False:
+        result.valid = "unknown" if result.inconclusive else True
     if result.inconclusive and result.affects_verdict and not _uncertainty_counts(result, guarantee, run):
         result.checked, result.needs_proof, result.unconfirmed = False, False, []
 

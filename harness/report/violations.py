@@ -257,7 +257,6 @@ def violation_data(finding: ViolationRecord, words: Vocabulary, row: ViolationRo
         "message": visible(finding.message),
         "op": finding.ops[0] if finding.ops else 0,
         **({"application": visible(finding.service), "mark": mark_of(finding)} if finding.service else {}),
-        **({"isEnvironment": True} if finding.is_environment else {}),
         **({"quorumless": list(map(visible, finding.servers))} if finding.guarantee == "stepping-down" else {}),
     }
 
@@ -268,6 +267,8 @@ def _condition(finding: ViolationRecord, words: Vocabulary) -> str:
     if guarantee and (own := guarantee.condition_of(finding)):
         return visible(own)
     labels = {"lost-write": "writes that were later lost", "two-primaries": "two primaries"}
+    if finding.is_environment:
+        labels["lost-write"] = "lost writes of Onethrone's own clients"
     if finding.code in labels:
         return labels[finding.code]
     # A guarantee's condition describes its main type of violation, and would be wrong for its other findings.

@@ -68,9 +68,11 @@ class LimitTable:
         measured, note = NO_OUTAGE, ""
         if own.downtime_ns >= OUTAGE_MIN_NS:
             measured = format_duration(seconds(own.downtime_ns))
-        worst = max(own.outages, key=lambda outage: outage.counted_ns, default=None)
-        if worst and length(worst) != measured:  # the other rows have the whole length
-            note = f"with a {self.run.words.leader} within reach, in an outage of {length(worst)}"
+        # The other rows have the whole lengths of outages, so say how this figure differs.
+        if worst := max(own.outages, key=lambda outage: outage.counted_ns, default=None):
+            note = f"with a {self.run.words.leader} within reach"
+            if length(worst) != measured:
+                note += f", in an outage of {length(worst)}"
         if status == "passed" and seconds(own.downtime_ns) > self._entry.max_downtime_s:
             note = "the faults explain part of it; `check -v` has the sum"
         if self._findings(["application-exited"]):
@@ -90,6 +92,8 @@ class LimitTable:
         notes = [f"{count:,} {what}" if len(counts) > 1 else what for what, count in counts.items()]
         if self._findings(["application-stalled"]) and not own.never_arrived:
             notes.append(f"but writes stopped arriving for over {self._entry.max_delay_s:g} s")
+        if own.pending:
+            notes.append(f"{own.pending:,} {'more ' if counts else ''}had not arrived yet")
         measured = f"at least {sum(counts.values()):,}" if counts else "unknown"
         if own.lost is not None:
             measured = f"{own.lost + own.never_arrived:,} of {own.succeeded:,}"

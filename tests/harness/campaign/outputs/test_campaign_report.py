@@ -11,6 +11,7 @@ import pytest
 
 from onethrone.checker.conclusions.summary import LongestTimes
 from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.jobs.downtime import DowntimeTotals
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.outputs import junit, markdown, report, terminal, webhook
@@ -161,6 +162,15 @@ def with_lost_writes(target: str, lost: int, *violations: str) -> tuple[str, Job
     text = f"Lost {lost} of 900 acknowledged writes."
     run.warnings = {"lost-write": WarningCount(1, text, f"runs/lost-{lost}", (lost,), lost, 900)}
     return target, run
+
+
+def test_a_warning_about_the_environment_does_not_take_the_headline(tmp_path: Path) -> None:
+    target, run = run_of_target("etcd")
+    run.warnings = {"crash": WarningCount(1, "n1 crashed.", "runs/crash", is_environment=True)}
+    run.downtimes = {"api": DowntimeTotals(1, 3.0, 3.0, 1)}
+    output = terminal.result(results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))))
+    assert output.startswith("PASSED WITH WARNINGS: api was down for 3.0 s in the worst failover")
+    assert "crash: n1 crashed." in output
 
 
 def test_a_failed_campaign_lists_its_warnings_too(tmp_path: Path) -> None:
