@@ -268,6 +268,8 @@ def summarize_subjects(
             headline = f"PASSED WITH WARNINGS{headline.removeprefix('PASSED')}; only the cluster has warnings"
     head = _extend_text(
         Summary(f"{headline}.", headline, ""),
+        # After several failures, it would be unclear which of them the details are about.
+        named[0].text.removeprefix(named[0].brief).strip() if len(named) == 1 else "",
         *(failure.brief for failure in failures if failure not in named),
         *dict.fromkeys(f"{impact.advice}." for impact in named if impact.advice),
         _describe_warnings("Warnings", own),

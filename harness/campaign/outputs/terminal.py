@@ -61,7 +61,8 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         ("", f"See the report for {quantity(len(shown) - SHOWN_MAX, 'more failure')}." if shown[SHOWN_MAX:] else ""),
         *_warning_rows(results),
         ("Downtime", [] if verbose else list(_downtime(results))),
-        ("Outage", "" if shown else _outage(results)),
+        ("Cluster", _environment(results)),
+        ("Outage", "" if shown or results.totals.overall.downtimes else _outage(results)),
         ("Discarded", verdict.discarded or ""),
         ("Errors", "" if shown else _reported_errors(results)),
         ("Changes", _changes(results, verbose=verbose)),
@@ -118,9 +119,20 @@ def _verbose_failure_row(about: FailureDetails, results: CampaignResults) -> Row
     return f"Failure {failure.id}", [f"{failure.name}, in {failure.rate}", *about.lines(results.folder), *commands]
 
 
+def _main_warnings(results: CampaignResults) -> list[by_system.SystemWarning]:
+    """Returns the warnings about what the campaign tested, without those about its environment."""
+    return [warning for warning in results.verdict.warnings if not warning.counted.is_environment]
+
+
+def _environment(results: CampaignResults) -> str:
+    """Returns one line with the warnings about clusters that were not under test, or "" if there are none."""
+    warnings = (warning for warning in results.verdict.warnings if warning.counted.is_environment)
+    return "; ".join(f"{warning.code} in {warning.rate.describe_for(warning.name)}" for warning in warnings)
+
+
 def _warning_rows(results: CampaignResults) -> Iterator[Row]:
     """Yields (label, text) rows: the worst `SHOWN_MAX` warnings, a count of the rest, and the accepted warnings."""
-    warnings = results.verdict.warnings
+    warnings = _main_warnings(results)
     for warning in warnings[:SHOWN_MAX]:
         yield "Warning", str(warning)
     if warnings[SHOWN_MAX:]:
@@ -227,7 +239,7 @@ def _next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:
     """Returns the command to suggest: a failure's first next step, shrinking a warning, or resuming the campaign."""
     if step := next((step for about in shown for step in about.steps), None):
         return step.command
-    if command := next(filter(None, map(results.shrink_command, results.verdict.warnings)), ""):
+    if command := next(filter(None, map(results.shrink_command, _main_warnings(results))), ""):
         return command
     longer = ["--for", "8h"] if results.totals.stop_reason == TIME_UP else []
     return shlex.join(["onethrone", "campaign", "--resume", str(resolve(results.folder)), *longer])

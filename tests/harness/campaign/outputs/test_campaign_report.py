@@ -170,7 +170,7 @@ def test_a_warning_about_the_environment_does_not_take_the_headline(tmp_path: Pa
     run.downtimes = {"api": DowntimeTotals(1, 3.0, 3.0, 1)}
     output = terminal.result(results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))))
     assert output.startswith("PASSED WITH WARNINGS: api was down for 3.0 s in the worst failover")
-    assert "crash: n1 crashed." in output
+    assert "Cluster     crash in " in output
 
 
 def test_a_failed_campaign_lists_its_warnings_too(tmp_path: Path) -> None:
