@@ -105,7 +105,7 @@ def describe(
         clauses.append(f"accepted {join_with_and(sorted(accepted))}")
     if uncertain := [result.name for result in results if _is_left_open(result)]:
         clauses.append(f"could not verify {join_with_and(uncertain)}")
-    if leaderless_s is not None and not own:
+    if leaderless_s and not own:
         clauses.append(f"at most {format_duration(leaderless_s)} without a {leader}")
     return "; ".join(dict.fromkeys(clauses))
 

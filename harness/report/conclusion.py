@@ -115,7 +115,9 @@ def conclusion(
         "Next": advice or next_command,
     }
     headline = colored(headline, "unknown" if verdict.outcome == "warnings" else verdict.valid)
-    ending = with_rows(headline, [*limit_rows(verdict.limits), *_with_plugin_rows(rows, verdict)])
+    # After an error in the setup, a table of question marks would only hide that error.
+    limits = [] if advice and not verdict.counts.get("faults_verified") else verdict.limits
+    ending = with_rows(headline, [*limit_rows(limits), *_with_plugin_rows(rows, verdict)])
     explanation = [briefing.explanation, briefing.finding] if with_explanation else []
     return "\n\n".join(filter(None, [*explanation, ending]))
 
@@ -319,7 +321,8 @@ def describe_untested(verdict: Verdict) -> str | None:
     """
     if verdict.subjects:  # the gaps in testing the cluster do not matter here, so there is room for all others
         gaps = sorted(gap for wording in main_wordings(verdict) for gap in wording.untested)
-        return "; ".join([*_untested_failover(verdict), *(phrase for _, phrase in gaps)])
+        failover = [] if verdict.failovers else ["an unplanned failover"]
+        return "; ".join([*failover, *(phrase for _, phrase in gaps)])
     own = {10: _untested_failover, 20: _untested_main_guarantees, 30: _untested_guarantees, 40: _untested_scenarios}
     ranked = [(rank, phrase) for rank, phrases in own.items() for phrase in phrases(verdict)]
     for wording in main_wordings(verdict):

@@ -155,7 +155,8 @@ def _headline(system: str, verdict: Verdict, view: RunView) -> Iterator[str]:
         yield f"## {text(subject + (verdict.headline or verdict.summary))}"
         yield text(verdict.details)
     yield "" if verdict.valid is True else text(verdict.caveats)
-    yield "\n".join(f"- {text(f'{limit.subject}: {limit.describe()}')}" for limit in verdict.limits)
+    if verdict.limits:
+        yield "\n".join(f"- {text(f'{limit.subject}: {limit.describe()}')}" for limit in verdict.limits)
     cluster = f"Cluster: {verdict.environment}." if verdict.subjects else verdict.longest.sentence
     yield from map(text, (cluster, Untestable(verdict.untestable.faults).sentence))
 

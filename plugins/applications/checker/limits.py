@@ -95,7 +95,7 @@ class LimitTable:
         if own.pending:
             notes.append(f"{own.pending:,} {'more ' if counts else ''}had not arrived yet")
         measured = f"at least {sum(counts.values()):,}" if counts else "unknown"
-        if own.lost is not None:
+        if own.lost is not None and (own.lost or own.never_arrived or status != "inconclusive"):
             measured = f"{own.lost + own.never_arrived:,} of {own.succeeded:,}"
         return LimitResult(own.name, name, status, measured, limit, ", ".join(notes))
 
