@@ -45,20 +45,24 @@ def cause(table: Table, name: str, write: Write) -> str:
     """Returns who provably lost a write that is missing from an application's list."""
     if table.written is not table:  # with groups, we do not know which one was written
         return ledger.UNKNOWN
-    since, until = write.request.time, _stored_by(table, name, write)
     if _went_to_losing_leader(table, name, write) or _was_rolled_back(table, name, write):
         return ledger.CLUSTER
-    if _before_moving(table, name).touches(since, write.answer.time):
+    if _before_moving(table, name).touches(write.request.time, write.answer.time):
         return ledger.CLUSTER
+    return ledger.UNKNOWN if _has_other_explanation(table, name, write) else APPLICATION
+
+
+def _has_other_explanation(table: Table, name: str, write: Write) -> bool:
+    """Returns True if a failover or one of our faults may have lost a write, whenever the application stored it."""
+    since, until = write.request.time, _stored_by(table, name, write)
     gone = series(table, name).vanished.get(write.value)
     held_until = max(until, gone.until) if gone else until
     if _at_risk(table, name).overlapping(since, until) or _wipes(table, name).overlapping(since, held_until):
-        return ledger.UNKNOWN
-    if not gone and _unwatched_losses(table, name).overlapping(since, until + _longest_retry_ns(table, name)):
-        return ledger.UNKNOWN
-    if gone and not _is_verified(table) and _at_risk(table, name).touches(gone.since - CATCH_UP_NS, gone.until):
-        return ledger.UNKNOWN  # the new leader may have lost old data, too
-    return APPLICATION
+        return True
+    if gone is None:
+        return bool(_unwatched_losses(table, name).overlapping(since, until + _longest_retry_ns(table, name)))
+    # Without our own final reads, we cannot rule out that a new leader has lost old data, too.
+    return not _is_verified(table) and _at_risk(table, name).touches(gone.since - CATCH_UP_NS, gone.until)
 
 
 def _is_verified(table: Table) -> bool:
@@ -130,7 +134,10 @@ def _at_risk(table: Table, name: str) -> Intervals:
         tails = Intervals(_unsafe_tail(table, host, *tenure) for tenure in table.when("leads", of=host).may)
         risky = tails | table.when("booting", "assumed", of=host).may | _near_own_losses(table, host)
         times.append(risky - delivery.unreachable(table, name, host) - table.when("down", "paused", of=host).sure)
-    return union([*times, _near_own_losses(table, None)])
+    # We do not know where a routed write went, unless some server was losing our direct writes as well.
+    located = union(_near_own_losses(table, host) for host in table.run.ensemble)
+    widened = Intervals((since - SAME_TIME_NS, until + SAME_TIME_NS) for since, until in located)
+    return union([*times, _near_own_losses(table, None) - widened])
 
 
 @derived

@@ -38,9 +38,9 @@ DIED_AT_128 = Path(__file__).parent / "recorded/writer-died-after-128-writes.jso
 )
 def test_losses_that_only_coincide_with_the_clusters_are_not_accepted_with_them(fail_on: str, accept: str) -> None:
     verdict = check(SWALLOWED, policy=WarningPolicy((fail_on,), (accept, "two-primaries")))
-    assert [counts.lost_by for counts in verdict.writes] == [{"cluster": 363}, {"application": 1, "unknown": 7}]
+    assert [counts.lost_by for counts in verdict.writes] == [{"cluster": 363}, {"application": 8}]
     assert [violation.service for violation in verdict.violations] == ["swallow"]
-    assert "Cause unknown" in verdict.violations[0].message
+    assert "The application is responsible" in verdict.violations[0].message
     # The client only seemed to work again after 1.0 s. The cluster needed longer.
     assert "recovered in" not in verdict.summary
 

@@ -30,8 +30,8 @@ def polled(
 ) -> PrimaryHistoryBuilder:
     """n1 is killed at 20 s, n2 replaces it at 24 s, and the traffic ends at 70 s."""
     services = {
-        name: {"sid": sid, "role": "service", "name": name, "used_by": users}
-        for sid, name, users in [(20, "api", []), (21, "worker", []), (22, "queue", ["api", "worker"])]
+        name: {"sid": sid, "role": "service", "name": name, "used_by": users.split()}
+        for sid, name, users in [(20, "api", ""), (21, "worker", ""), (22, "queue", "api worker")]
     }
     application = {"kind": "http", "host": "api", "lists": True, "timeout_s": 10, "max_delay_s": 20} | entry
     run = {"ensemble": services, "applications": {"api": application}, "other_clients": ["worker"]}
