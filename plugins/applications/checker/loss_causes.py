@@ -17,7 +17,7 @@ lost the write between its request and the arrival of a later write.
 from __future__ import annotations
 
 from bisect import bisect_left
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from statistics import median_low
 from typing import Final
 
@@ -80,7 +80,7 @@ def _stored_by(table: Table, name: str, write: Write) -> int:
     # Workers that run side by side finish in any order, so the later write must be later by more than a job takes.
     later_at = write.answer.time + 2 * _usual_delay_ns(table, name)
     position = bisect_left(kept, later_at, key=lambda one: one.request.time)
-    passed_at = lists.seen_at(kept[position].value) if position < len(kept) else lists.observations[-1].asked_at
+    passed_at = _passed_at(table, name)[position]
     return max(passed_at, lists.seen_at(write.value)) if write.value in lists.first_seen else passed_at
 
 
@@ -91,14 +91,18 @@ def _kept(table: Table, name: str) -> list[Write]:
 
 
 @derived
+def _passed_at(table: Table, name: str) -> list[int]:
+    """Returns when each of the `_kept` writes, or a later one, was first seen. The time of the last list follows."""
+    lists = series(table, name)
+    seen_at = (lists.seen_at(write.value) for write in reversed(_kept(table, name)))
+    return list(accumulate(seen_at, min, initial=lists.observations[-1].answer.time))[::-1]
+
+
+@derived
 def _usual_delay_ns(table: Table, name: str) -> int:
     """Returns for how long a write is typically seen to be missing before it arrives. It is 0 without a slow queue."""
     lists = series(table, name)
-    delays = [
-        lists.observations[position - 1].asked_at - write.answer.time
-        for write in _kept(table, name)
-        if (position := lists.first_seen[write.value])
-    ]
+    delays = [lists.missed_at[write.value] - write.answer.time for write in _kept(table, name)]
     return max(0, median_low(delays or [0]))
 
 
@@ -130,9 +134,11 @@ def _wipes(table: Table, name: str) -> Intervals:
 def _at_risk(table: Table, name: str) -> Intervals:
     """Returns when a server within an application's reach may have accepted a write, and then lost it."""
     times = []
+    # An old primary may boot as a primary. A voter has to win an election first.
+    unknown_roles = ("booting", "assumed") if table.run.replication else ("assumed",)
     for host in table.run.ensemble:
         tails = Intervals(_unsafe_tail(table, host, *tenure) for tenure in table.when("leads", of=host).may)
-        risky = tails | table.when("booting", "assumed", of=host).may | _near_own_losses(table, host)
+        risky = tails | table.when(*unknown_roles, of=host).may | _near_own_losses(table, host)
         times.append(risky - delivery.unreachable(table, name, host) - table.when("down", "paused", of=host).sure)
     # We do not know where a routed write went, unless some server was losing our direct writes as well.
     located = union(_near_own_losses(table, host) for host in table.run.ensemble)

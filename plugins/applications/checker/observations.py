@@ -104,6 +104,8 @@ class ListSeries:
         """The values that were there when they were last asked for."""
         self.first_seen: dict[int, int] = {}
         """Maps each value to the position of the first observation that has it."""
+        self.missed_at: dict[int, int] = {}
+        """Maps each of those values to when it was last asked for before that, in ns, or to 0."""
         self.vanished: dict[int, Disappearance] = {}
         self.arrivals: list[tuple[int, int]] = []
         """The position of each observation with an arrival, and the newest value that had been seen by then."""
@@ -119,7 +121,9 @@ class ListSeries:
         for value in _each(gone):
             self.vanished[value] = Disappearance(self.latest(value)[-1].asked_at, observation.answer.time)
         for value in _each(added):
-            self.first_seen.setdefault(value, position)
+            if value not in self.first_seen:
+                self.first_seen[value] = position
+                self.missed_at[value] = max((one.asked_at for one in self.latest(value)), default=0)
             self.vanished.pop(value, None)
         if observation.asked is not None:
             for value in _each((observation.asked & self._sent) | values):

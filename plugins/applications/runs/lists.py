@@ -75,6 +75,7 @@ class ListReader:
         self._rechecks: list[tuple[float, int]] = []
         """A heap of the acknowledged values, each with the time at which to look it up."""
         self._durations_s: deque[float] = deque(maxlen=3)
+        self._lookups = LOOKUPS_PER_POLL
         self._due_at = 0.0
         self._has_news = False
         self._generation = 0
@@ -114,8 +115,8 @@ class ListReader:
             self._durations_s.append(time.monotonic() - started_at)
             pause_s = min(LONG_POLL_S, (listed.size or 0) / 1000)
         self._has_news = False
-        # Lookups are bounded by their number, and have to keep up with the writes.
-        idle_s = (self.usual_s or 0.0) * (2 if self._look_up else IDLE_FACTOR)
+        # Slow lookups get fewer instead, because frequent polls are what dates a write.
+        idle_s = 0.0 if self._look_up else IDLE_FACTOR * (self.usual_s or 0.0)
         self._due_at = time.monotonic() + max(POLL_S, pause_s, idle_s)
 
     def discard_poll(self) -> None:
@@ -199,7 +200,7 @@ class ListReader:
         assert self._look_up is not None
         now, due = time.monotonic(), list[int]()
         with self._lock:
-            while self._rechecks and self._rechecks[0][0] <= now and len(due) < LOOKUPS_PER_POLL:
+            while self._rechecks and self._rechecks[0][0] <= now and len(due) < self._lookups:
                 due.append(heapq.heappop(self._rechecks)[1])
             # A queue may not have stored the very newest values yet, so also ask for a few of increasing age.
             ages = [4**power for power in range(NEWEST_LOOKUPS) if 4**power <= len(self._acknowledged)]
@@ -208,6 +209,8 @@ class ListReader:
         try:
             counts.update(self._look_up(values, timeout_s))
         finally:
+            is_slow, more = time.monotonic() - now > POLL_S, min(LOOKUPS_PER_POLL, 2 * self._lookups)
+            self._lookups = max(NEWEST_LOOKUPS, self._lookups // 2) if is_slow else more
             with self._lock:
                 for value in due:
                     age_s = now - self._sent[value]
