@@ -16,6 +16,7 @@ from onethrone.checker.facts import cpu
 from onethrone.checker.facts.table import Table
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee
+from onethrone.checker.model.ledger import CLUSTER
 from onethrone.checker.model.results import (
     LimitResult,
     Reason,
@@ -255,17 +256,20 @@ def summarize_subjects(
     warnings = impact_of((warning for result in listed for warning in result.warnings), listed, run.words)
     accepted = impact_of((warning for result in listed for warning in result.accepted), listed, run.words)
     own, named = [warning for warning in warnings if not warning.is_environment], headline_failures(failures)
+    passed = passed_headline(run.cluster_under_test, failovers.count(run, results), parts)
     if failures:
         headline = f"FAILED: {'; '.join(failure.clause for failure in named)}"
     elif valid == "unknown":
         headline = _describe_inconclusive(reasons, results, run.words).removesuffix(".")
-    elif own:
-        named = [own.pop(0)]
-        headline = f"PASSED WITH WARNINGS: {named[0].clause}"
+    elif warnings:
+        named, own = own[:1], own[1:]
+        clauses = [named[0].clause if named else "only the cluster has warnings"]
+        # Subjects that only suffered from the cluster should first be told how well they did themselves.
+        if all(one.is_environment or one.causes == [CLUSTER] for result in listed for one in result.warnings):
+            clauses.insert(0, passed.removeprefix("PASSED: "))
+        headline = f"PASSED WITH WARNINGS: {'; '.join(clauses)}"
     else:
-        headline = passed_headline(run.cluster_under_test, failovers.count(run, results), parts)
-        if warnings:
-            headline = f"PASSED WITH WARNINGS{headline.removeprefix('PASSED')}; only the cluster has warnings"
+        headline = passed
     head = _extend_text(
         Summary(f"{headline}.", headline, ""),
         # After several failures, it would be unclear which of them the details are about.
