@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from onethrone.plugins.applications.web.lookups import ID, LookupReader, id_in, unused_id
 from onethrone.plugins.applications.web.pages import pages
-from onethrone.plugins.applications.web.responses import HttpResponse
+from onethrone.plugins.applications.web.responses import HttpResponse, PagedValues
 from onethrone.plugins.applications.web.transport import VALUE, Connect, HttpRequest, exchange
 from onethrone.systems import ClientError
 
@@ -153,7 +153,10 @@ class HttpClient:
         all_pages = pages(
             HttpRequest.parse(requests.list, requests.list_body), fetch, requests.values, requests.next_page
         )
-        values = [value for page in all_pages for value in page.values(requests.values)]
+        values = PagedValues()
+        for page in all_pages:
+            values.extend(page.values(requests.values))
+            values.records += page.count_records()
         if self._is_learning:
             self._page_traits = traits  # only the last list before the faults is known to be right
         return values

@@ -206,11 +206,12 @@ def _add_long_downtime(
     if blame.is_application:
         finding.numbers["application_responsible"] = 1
     finding.advice = application_causes.advice(table, outage, wait, error)
+    needed_no_help = outage.is_over and not any(wait.overdue_at < time < until for time in rules.steps_at(table))
     if blame.suspect:
         finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
     elif stale:
         finding.advice, finding.numbers["stale_label"] = stale_advice, 1
-    elif outage.is_over and not any(wait.overdue_at < time < until for time in rules.steps_at(table)):
+    elif needed_no_help and not error.startswith(outages.THROTTLED):
         finding.advice = f"{name} recovered by itself. Shorten its timeouts and retry delays, or raise max_downtime_s"
     findings.append(finding, ())
 

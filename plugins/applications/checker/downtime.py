@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import msgspec
 
+from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.plugins.applications.checker import gaps, late_errors, observations
 from onethrone.plugins.applications.checker import ledger as application_ledger
@@ -125,7 +126,7 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
     has_list = observations.final_list(table, name) is not None
     is_counted = has_list and not fates.hidden and not application_ledger.decisive(table, name)
     outages = [_describe(written, application, outage) for outage in rules.outages_of(written, application)]
-    entry, errors = applications_of(table.run)[name], late_errors.of(written, application)
+    entry = applications_of(table.run)[name]
     return ApplicationSummary(
         name,
         succeeded,
@@ -135,7 +136,7 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
         outages,
         downtime_ns=max((outage.counted_ns for outage in outages), default=0),
         max_downtime_s=entry.max_downtime_s,
-        error_rate=late_errors.error_rate((errors.lasting() or errors).requests),
+        error_rate=_error_rate(written, application),
         usual_error_rate=rules.normal_behavior(written, application).error_rate,
         max_error_rate=entry.max_error_rate,
         timed_out=_failed(table, name, "timed-out"),
@@ -147,6 +148,15 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
         max_lost_writes=entry.max_lost_writes,
         planned_failovers=_planned_failovers(written, outages),
     )
+
+
+def _error_rate(table: Table, application: TestedApplication) -> float:
+    """Returns the share of errors while they lasted, or else outside the outages that ended, which are downtime."""
+    errors = late_errors.of(table, application)
+    if lasting := errors.lasting():
+        return late_errors.error_rate(lasting.requests)
+    down = Intervals((one.since, one.until) for one in rules.outages_of(table, application) if one.is_over)
+    return late_errors.error_rate([one for one in errors.requests if one.invoke.time not in down])
 
 
 def _failed(table: Table, name: str, how: str) -> FailedRequests:

@@ -28,6 +28,7 @@ from onethrone.checker.facts.table import Table
 from onethrone.checker.model.results import Reason
 from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS, Outage
 from onethrone.plugins.applications.checker.recovery_rules import (
+    ROLE_LAG_NS,
     TestedApplication,
     accepting_writes,
     checked_until,
@@ -39,6 +40,7 @@ from onethrone.plugins.applications.checker.recovery_rules import (
     silent_faults,
     within_reach,
 )
+from onethrone.plugins.applications.checker.workers import workers_of
 
 REQUEST_GAP_MAX_NS: Final = 3_000_000_000
 """The longest time between two requests of steady traffic. At the lowest rate, they are 2 s apart."""
@@ -51,6 +53,7 @@ RETURN_NS, RETURN_AFTER_SILENCE_NS = 15_000_000_000, 45_000_000_000
 next retransmits at about 105 s."""
 NO_REQUESTS: Final = Reason("few-tries", "Onethrone sent it no requests for part of that time")
 INTERRUPTED: Final = Reason("uncertain", "faults came too often to give the application enough uninterrupted time")
+SERVICE_EXITED: Final = Reason("service-exited", "a service that the application uses had exited")
 PROXY_HIT: Final = Reason("service-faulted", "the application's proxy had exited or been hit by a fault")
 
 
@@ -152,6 +155,13 @@ def _after_proxy_fault(table: Table, gap: ProxyGap) -> Intervals:
     return Intervals([(hits.first_from(gap.outage.since), FOREVER)])
 
 
+def _without_service(table: Table, gap: DowntimeGap) -> Intervals:
+    """Returns when a queue or a cache had exited, unless the application had been working without it."""
+    hosts = proxies(table, gap.application).difference(workers_of(table))
+    spans = (span for host in hosts for span in table.when("service-down", of=host).sure)
+    return Intervals(span for span in spans if span[0] > gap.outage.since - ROLE_LAG_NS)
+
+
 def _unasked(gap: DowntimeGap) -> Intervals:
     """Returns the pauses in our requests. Traffic pauses if the host is unreachable, or too many requests hang."""
     asked: list[Span] = []
@@ -221,6 +231,15 @@ RULES = (
         when="Onethrone sends no request for more than 3 s, and is not waiting for an answer.",
         uncertainty=lambda _, gap: _unasked(gap),
         reason=lambda _table, _gap: NO_REQUESTS,
+    ),
+    GapRule(
+        name="used-service-exited",
+        applies_to=DowntimeGap,
+        effect="subtracts",
+        label="while a service that it uses was down",
+        when="A service that the application uses, other than a worker, exits as the outage begins, or later.",
+        uncertainty=_without_service,
+        reason=lambda _table, _gap: SERVICE_EXITED,
     ),
     GapRule(
         name="retransmission",

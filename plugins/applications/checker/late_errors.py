@@ -66,7 +66,7 @@ class LateErrors:
         now_ns: int,
     ) -> None:
         self._table, self._application, self._normal = table, application, normal
-        sent = outages.sent(requests)
+        sent = outages.relevant(requests)
         self.periods = [
             _settled(_sent_between(sent, since, until), until - normal.stall_ns, accepting)
             for since, until in _calm_periods(table, application, normal.first_fault_at, now_ns)

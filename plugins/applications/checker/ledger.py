@@ -96,15 +96,14 @@ def _add_missing(table: Table, name: str, write: Write, found: WriteFates) -> No
     """Marks a missing write as lost, or adds it to the hidden or the pending ones."""
     lists, position = series(table, name), caps.full_from(table, name)
     latest = complete = lists.latest(write.value)
-    is_capped = position is not None and not _is_beyond_doubt(table, name, write)
-    if position is not None and is_capped:  # only the lists from before the cap count
+    if position is not None:  # only the lists from before the cap count
         was_seen_later = lists.first_seen.get(write.value, -1) >= position
         complete = [] if was_seen_later else lists.observations[max(0, position - 2) : position]
     if not complete or complete[-1].asked_at < write.answer.time:
         found.hidden.append(write)
         return
     write.cause = loss_causes.cause(table, name, write)
-    if is_capped and _time_left_ns(table, name, write, complete) > 0:
+    if position is not None and _time_left_ns(table, name, write, complete) > 0:
         found.hidden.append(write)
     elif (left_ns := _time_left_ns(table, name, write, latest)) > 0:
         found.pending.append(PendingWrite(write, left_ns))
@@ -114,23 +113,14 @@ def _add_missing(table: Table, name: str, write: Write, found: WriteFates) -> No
         write.fate = "lost"
 
 
-def _is_beyond_doubt(table: Table, name: str, write: Write) -> bool:
-    """Returns True for a gap within a list whose only sign of a cap is that the last few writes are missing.
-
-    That is also how the list looks if the application keeps losing some of its writes.
-    """
-    return write.value < series(table, name).newest and _lacks_only_last_few(table, name)
-
-
 @derived
-def _lacks_only_last_few(table: Table, name: str) -> bool:
-    lists, writes = series(table, name), delivery.acknowledged(table, name)
-    full_at = lists.observations[caps.full_from(table, name) or 0].answer.time
-    if not lists.has_polls or writes[0].value not in lists.present:
-        return False
-    last_at = lists.observations[-1].asked_at
-    waiting = sum(1 for write in writes if write.value > lists.newest and write.answer.time < last_at)
-    return waiting < delivery.STALL_WRITES_MIN and all(gone.until < full_at for gone in lists.vanished.values())
+def _turn_at(table: Table, name: str) -> dict[int, int]:
+    """Returns, by value, when each write was acknowledged and no longer waited behind an older one, in ns."""
+    lists, times, blocked_until = series(table, name), {}, 0
+    for write in delivery.acknowledged(table, name):
+        times[write.value] = max(write.answer.time, blocked_until)
+        blocked_until = max(blocked_until, lists.missed_at.get(write.value, 0))
+    return times
 
 
 def _time_left_ns(table: Table, name: str, write: Write, latest: Sequence[ListObservation]) -> int:
@@ -139,7 +129,7 @@ def _time_left_ns(table: Table, name: str, write: Write, latest: Sequence[ListOb
     lacking = [one for one in latest if write.value not in one.values and one.asked_at > write.answer.time]
     is_confirmed = last.is_final or len(lacking) > 1
     gone = lists.vanished.get(write.value)
-    since, limit_ns = (gone.until, min(STALE_NS, delay_ns)) if gone else (write.answer.time, delay_ns)
+    since, limit_ns = (gone.until, min(STALE_NS, delay_ns)) if gone else (_turn_at(table, name)[write.value], delay_ns)
     # A list that has later writes is not merely stale. A loss that would fail the run still gets its full time.
     is_passed = write.value < (lists.newest if lists.is_lookup else min(one.newest for one in latest))
     is_ruled_out = ledger.LOST_WRITE in applications_of(table.run)[name].rules_out

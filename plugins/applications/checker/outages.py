@@ -37,6 +37,7 @@ OUTAGE_MIN_NS: Final = 1_000_000_000
 """A shorter disruption is not an outage."""
 ERROR_SHARE_MIN, ERROR_SHARE_MAX = 0.04, 0.9
 """The limits on the share of errors that is tolerated, whatever happened before the first fault."""
+THROTTLED: Final = "HTTP 429"
 BUCKET_SIZE: Final = 4
 BURST_MIN: Final = 8
 """Fewer errors are not an outage, unless they belong to a stall."""
@@ -82,8 +83,7 @@ def baseline(requests: Iterable[Attempt], first_fault_at: int, max_error_rate: f
     Both come from the `requests`, in sending order, that were answered before `first_fault_at`. The error rate is an
     upper confidence bound, so it is higher if there were few requests.
     """
-    started = dropwhile(lambda request: not request.is_ok, sent(requests))
-    answered = [request for request in started if _answered_at(request) < first_fault_at]
+    answered = [request for request in relevant(requests) if _answered_at(request) < first_fault_at]
     latencies_ns = sorted(_latency_ns(request) for request in answered if request.is_ok)
     errors = len(answered) - len(latencies_ns)
     share = (errors + 3 * math.sqrt(errors + 1) + 3) / max(1, len(answered))
@@ -100,6 +100,22 @@ def sent(requests: Iterable[Attempt]) -> list[Attempt]:
     return [one for one in requests if not (one.answer and (one.answer.error or "").startswith(NOT_SENT))]
 
 
+def _unthrottled(requests: Iterable[Attempt]) -> Iterator[Attempt]:
+    """Leaves out what a rate limit refused while the application was serving. Our rate causes that, and no fault."""
+    served_at = -FOREVER
+    for request in requests:
+        if request.is_ok:
+            served_at = request.invoke.time
+        is_throttled = request.answer and (request.answer.error or "").startswith(THROTTLED)
+        if not is_throttled or request.invoke.time - served_at > OUTAGE_MIN_NS:
+            yield request
+
+
+def relevant(requests: Iterable[Attempt]) -> list[Attempt]:
+    """Returns the requests that show whether the application works, from its first success on."""
+    return list(dropwhile(lambda request: not request.is_ok, _unthrottled(sent(requests))))
+
+
 def find(requests: Iterable[Attempt], normal: NormalBehavior, steps_at: Sequence[int], now_ns: int) -> list[Outage]:
     """Returns an application's outages after its first success, by time.
 
@@ -109,7 +125,7 @@ def find(requests: Iterable[Attempt], normal: NormalBehavior, steps_at: Sequence
         steps_at: The sorted times of the ops of the nemesis.
         now_ns: Until when the requests were observed.
     """
-    known = list(dropwhile(lambda request: not request.is_ok, sent(requests)))
+    known = relevant(requests)
     if not known:
         return []
     stalls = Intervals(_stalls(known, normal, now_ns))
@@ -148,7 +164,7 @@ def _is_relapse(earlier: Outage, later: Outage, steps_at: Sequence[int], now_ns:
 
 def has_open_burst(requests: Iterable[Attempt], normal: NormalBehavior, steps_at: Sequence[int], now_ns: int) -> bool:
     """Returns True if recent errors may yet turn out to be an outage. The arguments are as for `find`."""
-    known = list(dropwhile(lambda request: not request.is_ok, sent(requests)))
+    known = relevant(requests)
     bursts = _bursts(_without_recent(known, normal, now_ns), normal, steps_at) if known else []
     return bool(bursts) and not bursts[-1].is_over
 

@@ -29,7 +29,7 @@ from onethrone.plugins.applications.checker.ops import (
     OF_APPLICATIONS,
 )
 from onethrone.plugins.applications.checker.outages import Outage
-from onethrone.plugins.applications.checker.run_part import applications_of
+from onethrone.plugins.applications.checker.run_part import applications_of, other_clients_of
 
 DEADLINE_MIN_NS: Final = 60_000_000_000
 """How long the automatic client may take. A proxy's health check interval is unknown: this allows three 20 s apart."""
@@ -196,8 +196,8 @@ def route(table: Table, application: TestedApplication) -> frozenset[str]:
 def route_affected(table: Table, application: TestedApplication, leader: str) -> Extent:
     """Returns when a fault or an exit affected the hosts that an application needs, the leader, or their links.
 
-    Pass "" as `leader` to leave the leader out. For the user's applications, their own exits do not count, and the
-    coordinators only count while at least half of them are affected.
+    Pass "" as `leader` to leave the leader out. For the user's applications, only the exits of the cluster's services
+    count, and the coordinators only count while at least half of them are affected.
     """
     hosts = route(table, application) | {leader}
     if application.is_automatic:
@@ -210,7 +210,8 @@ def route_affected(table: Table, application: TestedApplication, leader: str) ->
         counts = sweep({host: extent.seen(view) for host, extent in each.items()}, len)
         return counts.where(lambda count: count > 0 and 2 * count >= len(coordinators))
 
-    return Extent.union([_affected(table, hosts - coordinators, own), Extent(*map(without_majority, get_args(View)))])
+    on_route = _affected(table, hosts - coordinators, own.union(other_clients_of(table.run)))
+    return Extent.union([on_route, Extent(*map(without_majority, get_args(View)))])
 
 
 def _affected(table: Table, hosts: frozenset[str], may_exit: frozenset[str]) -> Extent:

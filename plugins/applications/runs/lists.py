@@ -17,6 +17,7 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.workloads.operations import ClientOperations, ranges
 from onethrone.plugins.applications.checker.ops import APPLICATION_LIST
 from onethrone.plugins.applications.checker.requests import NOT_SENT
+from onethrone.plugins.applications.web.responses import PagedValues
 from onethrone.systems import ClientError, OperationFailed, OutcomeUnknown
 
 POLL_S, LONG_POLL_S = 1.0, 20.0
@@ -27,6 +28,8 @@ POLL_TIMEOUT_S, LIST_S = 5.0, 30.0
 """The shortest timeouts of a poll during the traffic, and of one after it."""
 FINAL_S = 60.0
 """How long the final list may keep failing. This is also added to the time that late writes get."""
+BACKLOG_S = 600.0
+"""For how long each change of the list restarts the wait for late writes."""
 LOOKUPS_PER_POLL, NEWEST_LOOKUPS = 60, 4
 RECHECK_FACTOR, RECHECK_MIN_S = 3, 10.0
 """A value that was found is looked up again after this multiple of its age, and at least this long."""
@@ -131,17 +134,18 @@ class ListReader:
         """
         invocation = self._operations.invoke(APPLICATION_LIST, None, None, via=self._name)
         try:
-            listed = self._settled_list(time.monotonic() + FINAL_S + 2 * max_delay_s, patience_s)
+            listed = self._settled_list(FINAL_S + 2 * max_delay_s, patience_s)
         except ClientError as error:
             self._operations.complete(invocation, "info", None, str(error))
             return str(error)
         self._operations.complete(invocation, "ok", listed.as_value())
         return None
 
-    def _settled_list(self, deadline: float, patience_s: Callable[[], float]) -> _Listed:
+    def _settled_list(self, timeout_s: float, patience_s: Callable[[], float]) -> _Listed:
         """Polls until the list stays the same, and no missing write is worth waiting for. Raises `ClientError`."""
         previous: _Listed | None = None
         answered_at, ask_at, is_stable = time.monotonic(), 0.0, False
+        deadline, backlog_until = answered_at + timeout_s, answered_at + BACKLOG_S
         while time.monotonic() < deadline:
             try:
                 listed = self._read_all(previous)
@@ -152,7 +156,7 @@ class ListReader:
                 is_stable = previous is not None and listed.counts == previous.counts
                 previous, answered_at = listed, time.monotonic()
                 if not is_stable:
-                    ask_at = 0.0
+                    ask_at, deadline = 0.0, min(answered_at, backlog_until) + timeout_s
                 elif all(listed.counts.get(value) for value in self._acknowledged):
                     return listed
                 elif answered_at >= ask_at:
@@ -161,7 +165,9 @@ class ListReader:
                     ask_at = answered_at + wait_s + POLL_S
             time.sleep(max(POLL_S, self.usual_s or 0.0))
         if previous is None or not is_stable:
-            raise OutcomeUnknown("writes were still arriving when the time was up; raise max_delay_s")
+            raise OutcomeUnknown(
+                "writes were still arriving when the time was up; lower rate_per_s, or raise max_delay_s"
+            )
         return previous
 
     def _read_all(self, previous: _Listed | None) -> _Listed:
@@ -192,8 +198,12 @@ class ListReader:
         return listed
 
     def _list(self, timeout_s: float, *, is_final: bool = False) -> _Listed:
-        counts = Counter(self._list_values(timeout_s, is_final=is_final))
-        return _Listed({value: count for value, count in counts.items() if value in self._sent}, counts.total())
+        values = self._list_values(timeout_s, is_final=is_final)
+        counts = Counter(values)
+        own = {value: count for value, count in counts.items() if value in self._sent}
+        if isinstance(values, PagedValues) and values.records >= sum(own.values()):  # else the records are grouped
+            return _Listed(own, values.records)
+        return _Listed(own, counts.total())
 
     def _look_up_due(self, timeout_s: float) -> _Listed:
         """Looks up the newest values and those that are due, and decides when to ask for each of them again."""

@@ -35,6 +35,13 @@ _OUTCOME = re.compile(r"[A-Za-z_ -]{1,40}|-?[0-9]{1,5}")
 _VALUE = re.compile(r"(?<![0-9])(?<![0-9]\.)[1-9][0-9]{8}(?![0-9])")
 
 
+class PagedValues(list[int]):
+    """The values on all pages of a list."""
+
+    records = 0
+    """How many records the pages had. An older row may have no value, and a UUID may look like a second one."""
+
+
 @dataclass(frozen=True)
 class HttpResponse:
     """A complete HTTP response, with its `Link` and `Location` headers."""
@@ -91,6 +98,14 @@ class HttpResponse:
         """Returns the nine-digit values in the body, or in the `records` that an expression selects."""
         return find_values(json.dumps(self.records(expression)) if expression else self.text)
 
+    def count_records(self) -> int:
+        """Returns the length of a list, including the records that are not ours. Without JSON, it counts the values.
+
+        >>> HttpResponse(200, '{"data": [{"ref": "seed"}, {"ref": 700000017}, {"ref": null}]}').count_records()
+        3
+        """
+        return _longest(self.data, _DEPTH_MAX) or len(self.values())
+
     @property
     def has_graphql_errors(self) -> bool:
         """Whether the body has a list of `errors` that is not empty."""
@@ -128,6 +143,13 @@ def _fields(data: object, parent: str) -> Iterator[tuple[str, object]]:
             path = f"{parent}.{without_ids(key).lower()}"
             yield path, value
             yield from _fields(value, path)
+
+
+def _longest(data: object, depth: int) -> int:
+    """Returns the length of the longest JSON array that is not inside another, or 0."""
+    if isinstance(data, dict) and depth:
+        return max((_longest(value, depth - 1) for value in data.values()), default=0)
+    return len(data) if isinstance(data, list) else 0
 
 
 def without_ids(text: str) -> str:

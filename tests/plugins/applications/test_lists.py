@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -82,6 +83,20 @@ def test_the_final_list_waits_for_a_late_write_if_that_matters(looks_up: bool, w
     program.values.remove(120)
     assert program.traffic.final(600, patience_s) is None
     assert program.ops[-1][2]["values"] == listed
+
+
+def test_the_final_list_waits_for_as_long_as_a_backlog_shrinks(monkeypatch: pytest.MonkeyPatch) -> None:
+    seconds = [0]
+
+    def list_values(timeout_s: float, *, is_final: bool = False) -> range:
+        return range(len(seconds) // 2)
+
+    monkeypatch.setattr(lists, "time", SimpleNamespace(monotonic=lambda: len(seconds), sleep=seconds.append))
+    reader = lists.ListReader("app", ClientOperations(lambda *_: None), list_values)
+    for value in range(200):
+        reader.note_sent(value)
+        reader.note_acknowledged(value)
+    assert (reader.final(5, lambda: 5.0), len(seconds)) == (None, 401)
 
 
 def test_a_poll_looks_up_a_limited_number_of_values_including_the_newest() -> None:

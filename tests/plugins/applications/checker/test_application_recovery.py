@@ -303,6 +303,26 @@ def test_an_exit_is_a_failure_unless_a_restart_helps(
     assert explanation_of(builder.ops, verdict)
 
 
+@pytest.mark.parametrize(
+    ("exit_s", "is_worker", "expected"), [(5, False, STUCK), (31, False, INCONCLUSIVE), (31, True, STUCK)]
+)
+def test_the_crash_of_another_service_does_not_hide_an_outage(
+    exit_s: int, is_worker: bool, expected: object, tmp_path: Path
+) -> None:
+    builder = failover(healed_s=40, has_proxy=True, run={"other_clients": ["lb"]})
+    if is_worker:
+        builder.add("controller", "info", "connected", {"host": "lb", "to": "n1"}, at=1)
+    builder.add("controller", "info", "service-exited", {"service": "lb"}, at=exit_s)
+    builder.add("controller", "info", "service-started", {"service": "lb"}, at=108)
+    is_valid, codes = summary(checked(builder, down_until(110), tmp_path))
+    assert (is_valid, codes[:1]) == expected
+
+
+def test_an_outage_does_not_also_count_as_errors_after_recovery(tmp_path: Path) -> None:
+    verdict = checked(failover(healed_s=40), lambda time: ("circuit open", 0.01) if 45 < time < 75 else OK, tmp_path)
+    assert (summary(verdict), summaries_of(verdict)[0].error_rate) == (PASSED, 0)
+
+
 def test_an_application_that_never_worked_has_not_failed_to_recover(tmp_path: Path) -> None:
     builder = failover(healed_s=40)
     crash(builder, 0.9, restarts=False)
@@ -404,6 +424,7 @@ LATE_ERRORS = {
     "above the limit": (one_in(8), 0.02, ERRORS, 120),
     "below the limit": (one_in(8), 0.2, PASSED, 60),
     "as before the faults": (one_in(32, since_s=0), None, PASSED, 60),
+    "rate limit": (lambda time: ("HTTP 429", 0.01) if one_in(4)(time) != OK else OK, None, PASSED, 60),
     "stale connections": (stale_pool(30), None, PASSED, 130),
     "stray error": (lambda time: ("closed", 0.01) if time == 45 else OK, None, PASSED, 110),
     "no error": (lambda _: OK, None, PASSED, 55),

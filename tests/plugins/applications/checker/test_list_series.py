@@ -26,9 +26,14 @@ def without(values: Collection[int], since: int = 0, until: int = 99) -> Lists:
 
 
 def polled(
-    lists: Lists, cluster_loses: Collection[int] = (), ends: bool = True, looks_up: bool = False, **entry: Any
+    lists: Lists,
+    cluster_loses: Collection[int] = (),
+    ends: bool = True,
+    looks_up: bool = False,
+    older: int = 0,
+    **entry: Any,
 ) -> PrimaryHistoryBuilder:
-    """n1 is killed at 20 s, n2 replaces it at 24 s, and the traffic ends at 70 s."""
+    """n1 is killed at 20 s, n2 replaces it at 24 s, and the traffic ends at 70 s. The list also has `older` rows."""
     services = {
         name: {"sid": sid, "role": "service", "name": name, "used_by": users.split()}
         for sid, name, users in [(20, "api", ""), (21, "worker", ""), (22, "queue", "api worker")]
@@ -45,7 +50,7 @@ def polled(
     def add_list(second: int, at: float, is_final: bool) -> None:
         listed = lists(second)
         repeats = sorted({value for value in listed if listed.count(value) > 1})
-        value = {"values": ranges(listed), "repeats": repeats, "is_final": is_final}
+        value = {"values": ranges(listed), "repeats": repeats, "is_final": is_final, "size": len(listed) + older}
         if looks_up:
             asked = range(1 if is_final else max(1, second - 8), second + 1)
             value |= {"asked": ranges(asked), "values": ranges(set(listed).intersection(asked))}
@@ -86,7 +91,14 @@ CASES: dict[str, tuple[Lists, list[str]]] = {
     "newest 19": (lambda now: without(())(now)[-19:], ["incomplete-list"]),
     "about the newest 19": (lambda now: without(())(now)[-19 - now % 3 :], ["incomplete-list"]),
     "any 37": (lambda now: sorted(range(1, now + 1), key=lambda n: (n - 1) * 29 % 68)[:37], ["incomplete-list"]),
-    "dropped before the cap": (lambda now: without([5])(now)[:47], [OWN_LOSS, "incomplete-list"]),
+    "dropped before the cap": (lambda now: without([5])(now)[:50], [OWN_LOSS, "incomplete-list"]),
+    "worker gave up during the fault": (without(range(27, 70)), [STALL]),
+    "worker died after the fault": (without(range(34, 70)), [STALL]),
+    "one of two workers died": (without(range(35, 70, 2)), [OWN_LOSS]),
+    "one of two workers has a backlog": (
+        lambda now: without(range(27 + 2 * max(0, (now - 27) // 6), 70, 2))(now),
+        ["writes-pending"],
+    ),
 }
 
 
@@ -94,6 +106,12 @@ CASES: dict[str, tuple[Lists, list[str]]] = {
 def test_the_series_of_lists_decides_what_a_missing_write_means(case: str, tmp_path: Path) -> None:
     lists, expected = CASES[case]
     assert outcome(polled(lists), tmp_path) == expected
+
+
+@pytest.mark.parametrize(("size", "is_cap"), [(250, True), (1000, True), (1001, True), (1024, True), (350, False)])
+def test_a_list_that_stops_growing_is_capped_only_at_a_usual_length(size: int, is_cap: bool, tmp_path: Path) -> None:
+    builder = polled(without(range(34, 70)), older=size - 33)
+    assert outcome(builder, tmp_path) == ["incomplete-list" if is_cap else STALL]
 
 
 @pytest.mark.parametrize("case", ["late", "dropped", "dropped from a cache", "worker died"])
