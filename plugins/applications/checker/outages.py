@@ -15,6 +15,7 @@ The rules:
     fullest.
 3.  A burst is also over after a streak of successes that is three times as long as any streak within it. The streak
     needs `STREAK` requests, or only a few if requests are rare, or if a step of the nemesis explains the next error.
+    After such a step, a streak of more than `STREAK` only has to be the longest.
 4.  A request that never reached the application does not count. Nor does one whose answer is not yet overdue.
 5.  A relapse belongs to the outage before it: the application worked for less time than either outage lasted, and the
     nemesis did nothing in between.
@@ -228,6 +229,11 @@ class _Burst:
         """Returns True if the success streak is at least `length`, and at least 3 times the burst's previous best."""
         return len(self._streak) >= max(length, 3 * self._longest_streak)
 
+    @property
+    def has_paused(self) -> bool:
+        """Whether a new fault would begin a new burst. Faults can follow each other within a few seconds."""
+        return self.has_streak(SHORT_STREAK) or len(self._streak) > max(STREAK, self._longest_streak)
+
     def add_error(self, request: Attempt) -> None:
         """Adds a request that failed or is overdue."""
         self._errors += 1
@@ -259,7 +265,7 @@ def _bursts(requests: Sequence[Attempt], normal: NormalBehavior, steps_at: Seque
             if burst:
                 burst.add_success(request)
             continue
-        if burst and burst.has_streak(SHORT_STREAK):
+        if burst and burst.has_paused:
             # A fault can hit a request that is already in flight.
             hit_until = min(_answered_at(request), request.invoke.time + OUTAGE_MIN_NS)
             burst.is_over = bisect_left(steps_at, burst.last_error_at) < bisect_left(steps_at, hit_until)
