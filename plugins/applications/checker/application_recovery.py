@@ -205,15 +205,21 @@ def _add_long_downtime(
         finding.numbers["marked_leader"] = 1
     if blame.is_application:
         finding.numbers["application_responsible"] = 1
-    finding.advice = application_causes.advice(table, outage, wait, error)
-    needed_no_help = outage.is_over and not any(wait.overdue_at < time < until for time in rules.steps_at(table))
+    finding.advice = _advice(table, name, outage, wait, error)
     if blame.suspect:
         finding.advice = f"Check how {blame.suspect} finds the new {table.run.words.leader}"
     elif stale:
         finding.advice, finding.numbers["stale_label"] = stale_advice, 1
-    elif needed_no_help and not error.startswith(outages.THROTTLED):
-        finding.advice = f"{name} recovered by itself. Shorten its timeouts and retry delays, or raise max_downtime_s"
     findings.append(finding, ())
+
+
+def _advice(table: Table, name: str, outage: Outage, wait: GapPiece, error: str) -> str:
+    """Says what to change in an application that was down for too long, mostly with this `error`."""
+    if error.startswith(outages.THROTTLED):
+        return "If status 429 comes from a rate limit, raise that limit for this test, or lower rate_per_s"
+    if outage.is_over and not any(wait.overdue_at < time < outage.until for time in rules.steps_at(table)):
+        return f"{name} recovered by itself. Shorten its timeouts and retry delays, or raise max_downtime_s"
+    return application_causes.advice(table, outage, wait, error)
 
 
 def _marker(table: Table) -> str | None:

@@ -24,7 +24,7 @@ from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.text.plural import join_with_and
 from onethrone.plugins.applications.checker import recovery_rules as rules
-from onethrone.plugins.applications.checker.outages import THROTTLED, Outage
+from onethrone.plugins.applications.checker.outages import Outage
 from onethrone.plugins.applications.checker.recovery_rules import TestedApplication
 from onethrone.plugins.applications.checker.run_part import applications_of
 
@@ -86,8 +86,6 @@ def advice(table: Table, outage: Outage, wait: GapPiece, error: str) -> str:
     )
     if any(entry.behind_service for entry in applications_of(table.run).values()):
         read_only = f"Check that the Service for writes selects only the current {leader}. {read_only}"
-    if error.startswith(THROTTLED):
-        return "If status 429 comes from a rate limit, raise that limit for this test, or lower rate_per_s"
     if _READ_ONLY.search(error):
         return read_only
     # A client may need the new address only after a later fault of the same scenario.

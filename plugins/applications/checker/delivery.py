@@ -10,7 +10,7 @@ A list that has reached its cap also stops growing. `plugins.applications.checke
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -150,4 +150,11 @@ def holders(table: Table, name: str) -> frozenset[str]:
 def unreachable(table: Table, name: str, host: str) -> Intervals:
     """Returns when a server certainly received nothing from an application, its workers or its proxies."""
     drops = {fact.peer: extent.sure for fact, extent in table.rows("drops") if fact.host == host}
-    return ALWAYS - union(ALWAYS - drops.get(sender, NEVER) for sender in senders(table, name))
+
+    def cut_off_from(peers: Iterable[str]) -> Intervals:
+        return ALWAYS - union(ALWAYS - drops.get(peer, NEVER) for peer in peers)
+
+    # A fault that isolates a server puts each running service on one side. It leaves out a job that has finished.
+    isolated = cut_off_from({*table.run.voters, applications_of(table.run)[name].host} - {host})
+    with_host = (table.when("drops", of=sender).sure - drops.get(sender, NEVER) for sender in senders(table, name))
+    return cut_off_from(senders(table, name)) | (isolated - union(with_host))

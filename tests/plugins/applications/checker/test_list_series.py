@@ -151,6 +151,13 @@ def test_writes_are_not_due_while_a_worker_or_a_readable_replica_is_cut_off(isol
     assert outcome(builder, tmp_path) == []
 
 
+@pytest.mark.parametrize(("with_n1", "expected"), [("", [STALL]), ("queue", [])])
+def test_a_finished_job_does_not_keep_a_silent_server_in_reach(with_n1: str, expected: object, tmp_path: Path) -> None:
+    builder = polled(CASES["worker hung"][0])
+    builder.hit(partition(f"n1 {with_n1}", "n2 d1 d2 d3 api worker"), 35, 60)  # faults skip a job that has finished
+    assert outcome(builder, tmp_path) == expected
+
+
 @pytest.mark.parametrize(
     ("lists", "lost", "expected"),
     [
