@@ -180,7 +180,9 @@ def _describe_warnings(verdict: Verdict) -> list[str]:
     lines = [_with_code(warning, verdict) for warning in verdict.warning_impact if not warning.is_environment]
     if lines and verdict.outcome == "warnings":
         code = verdict.warning_impact[0].code
-        lines[0] = f"{code}: add --fail-on {code} to fail such runs, or --accept {code} if this is expected"
+        ways = (wording.ways_to_fail.get(code) for wording in main_wordings(verdict))
+        way = next(filter(None, ways), f"add --fail-on {code}")
+        lines[0] = f"{code}: {way} to fail such runs, or --accept {code} if this is expected"
     return lines
 
 
