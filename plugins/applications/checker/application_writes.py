@@ -42,7 +42,7 @@ from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import requests as applications
 from onethrone.plugins.applications.checker.delivery import DeliveryGap, unclear
-from onethrone.plugins.applications.checker.loss_causes import APPLICATION, SAME_TIME_NS
+from onethrone.plugins.applications.checker.loss_causes import APPLICATION, SAME_TIME_NS, longest_retry_ns
 from onethrone.plugins.applications.checker.observations import ListObservation, final_list, series
 from onethrone.plugins.applications.checker.run_part import applications_of
 
@@ -82,12 +82,9 @@ def check(table: Table) -> Result:
 def _why_unverified(table: Table, name: str) -> Iterator[Reason]:
     """Yields the reasons why the fate of some of an application's writes is unknown."""
     fates, listed = application_ledger.fates(table, name), final_list(table, name)
-    if pending := [one.write for one in application_ledger.decisive(table, name)]:
-        message = (
-            f"{name} was missing {plural(len(pending), 'acknowledged write')} when the run ended, the first from "
-            f"{_moment(pending[0].answer.time)}, but a write is only lost after {_delay_limit(table, name)}"
-        )
-        yield Reason("writes-pending", message, time=pending[0].answer.time)
+    if application_ledger.decisive(table, name):
+        pending = [one.write for one in fates.pending]
+        yield Reason("writes-pending", _describe_pending(table, name, pending), time=pending[0].answer.time)
     if answers := list(unclear(table, name).values()):
         message = (
             f"{name} answered {plural(len(answers), 'missing write')} unlike any before the faults, as in "
@@ -105,6 +102,19 @@ def _why_unverified(table: Table, name: str) -> Iterator[Reason]:
         )
     elif fates.hidden:
         yield Reason("incomplete-list", _describe_incomplete(table, name, listed, fates.hidden))
+
+
+def _describe_pending(table: Table, name: str, pending: Sequence[Write]) -> str:
+    """Describes the writes that were missing when the run ended, but too young to be proven lost."""
+    first, limit = f"the first from {_moment(pending[0].answer.time)}", _delay_limit(table, name)
+    skipped = [write for write in pending if write.value < series(table, name).newest]
+    if skipped and not longest_retry_ns(table, name):
+        return (
+            f"{name} has probably lost {plural(len(skipped), 'acknowledged write')}, {first}: later writes arrived, "
+            f"but the run ended before {limit} had passed"
+        )
+    count = plural(len(pending), "acknowledged write")
+    return f"{name} was missing {count} when the run ended, {first}, but a write is only lost after {limit}"
 
 
 def _describe_incomplete(table: Table, name: str, listed: ListObservation, hidden: Sequence[Write]) -> str:

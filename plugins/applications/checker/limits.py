@@ -92,9 +92,12 @@ class LimitTable:
         notes = [f"{count:,} {what}" if len(counts) > 1 else what for what, count in counts.items()]
         if self._findings(["application-stalled"]) and not own.never_arrived:
             notes.append(f"but writes stopped arriving for over {self._entry.max_delay_s:g} s")
-        if own.pending:
-            notes.append(f"{own.pending:,} {'more ' if counts else ''}had not arrived yet")
         measured = f"at least {sum(counts.values()):,}" if counts else "unknown"
+        if own.pending and not counts and status == "inconclusive":
+            measured = f"{own.pending:,} missing"
+            notes.append("lost, unless they were only late")
+        elif own.pending:
+            notes.append(f"{own.pending:,} {'more ' if counts else ''}had not arrived yet")
         if own.lost is not None and (own.lost or own.never_arrived or status != "inconclusive"):
             measured = f"{own.lost + own.never_arrived:,} of {own.succeeded:,}"
         return LimitResult(own.name, name, status, measured, limit, ", ".join(notes))

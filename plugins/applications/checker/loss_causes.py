@@ -60,7 +60,7 @@ def _has_other_explanation(table: Table, name: str, write: Write) -> bool:
     if _at_risk(table, name).overlapping(since, until) or _wipes(table, name).overlapping(since, held_until):
         return True
     if gone is None:
-        return bool(_unwatched_losses(table, name).overlapping(since, until + _longest_retry_ns(table, name)))
+        return bool(_unwatched_losses(table, name).overlapping(since, until + longest_retry_ns(table, name)))
     # Without our own final reads, we cannot rule out that a new leader has lost old data, too.
     return not _is_verified(table) and _at_risk(table, name).touches(gone.since - CATCH_UP_NS, gone.until)
 
@@ -107,7 +107,7 @@ def _usual_delay_ns(table: Table, name: str) -> int:
 
 
 @derived
-def _longest_retry_ns(table: Table, name: str) -> int:
+def longest_retry_ns(table: Table, name: str) -> int:
     """Returns the longest time by which a write arrived after a later one, as it does if its job is retried."""
     lists, passed_at, longest_ns = series(table, name), FOREVER, 0
     if lists.is_lookup:  # the order is that of our own questions

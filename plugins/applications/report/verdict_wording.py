@@ -38,6 +38,8 @@ _EXPLANATIONS = {
         "Let the run finish, or lower max_delay_s if your writes are never that late.",
     ),
 }
+_WAYS_TO_FAIL = {"lost-write": 'add rules_out = ["lost-writes"] to the application file'}
+"""`--fail-on` would also fail a run in which only Onethrone's own clients lost writes."""
 
 
 def wording(verdict: Verdict) -> VerdictWording:
@@ -46,10 +48,17 @@ def wording(verdict: Verdict) -> VerdictWording:
     rank = 15 if any(one.name in verdict.missed_scenarios for one in CLIENT_BASIC) else 35
     return VerdictWording(
         explanations=_EXPLANATIONS,
-        rows=_rows(verdict),
+        rows=[_missing_row(verdict), *_rows(verdict)],
+        ways_to_fail=_WAYS_TO_FAIL if verdict.subjects else {},
         untested=[*_untested_services(verdict), *((rank, phrase) for phrase in _untested_client_scenarios(verdict))],
         figures=list(_figures(verdict, proven_findings(verdict))),
     )
+
+
+def _missing_row(verdict: Verdict) -> TerminalRow:
+    """Describes the writes that may be lost. The row "Reason" has only the first reason, such as an interruption."""
+    lines = [visible(reason.message) for reason in verdict.inconclusive[1:] if reason.code == "writes-pending"]
+    return TerminalRow("Missing", lines, before="Reason")
 
 
 def _rows(verdict: Verdict) -> list[TerminalRow]:

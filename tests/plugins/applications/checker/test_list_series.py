@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from onethrone.checker.loading import load
+from onethrone.harness.report.conclusion import conclusion
 from onethrone.harness.workloads.operations import ranges
 from onethrone.plugins.applications.checker import ledger
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
@@ -171,6 +172,30 @@ def test_an_interrupted_run_reports_a_loss(lists: Lists, lost: int | None, expec
     builder = polled(lists, ends=False)
     assert outcome(builder, tmp_path) == [*expected, "no-final-read"]
     assert summaries_of(builder.check(tmp_path))[0].lost == lost
+
+
+def ending(builder: PrimaryHistoryBuilder, folder: Path) -> str:
+    return " ".join(conclusion(builder.write(folder / "history.jsonl"), builder.check(folder)).split())
+
+
+def test_a_run_that_is_interrupted_just_after_a_loss_counts_the_missing_writes(tmp_path: Path) -> None:
+    text = ending(polled(without([59, 60]), ends=False), tmp_path)
+    assert "lost writes 2 missing" in text
+    assert "api has probably lost 2 acknowledged writes" in text
+
+
+@pytest.mark.parametrize(
+    "lists",
+    [without([68, 69]), lambda now: without([5] if now < 9 else [59, 60])(now)],
+    ids=["the newest", "one was retried before"],
+)
+def test_a_write_that_may_be_queued_is_not_called_probably_lost(lists: Lists, tmp_path: Path) -> None:
+    assert "api was missing 2 acknowledged writes" in ending(polled(lists, ends=False), tmp_path)
+
+
+def test_the_hint_for_a_loss_does_not_make_our_own_clients_fail_the_run(tmp_path: Path) -> None:
+    text = ending(polled(without([17, 18, 19], since=25), [17, 18, 19]), tmp_path)
+    assert ("rules_out" in text, "--fail-on" in text) == (True, False)
 
 
 @pytest.mark.parametrize(
