@@ -28,6 +28,7 @@ from onethrone.harness.util.formats.toml import Problem, did_you_mean
 KEYWORDS = ("fail_on", "accept")
 NONE = "none"
 """Stands for no code at all, so that an option can clear the list in a plan or a saved run."""
+_UNLESS_ENVIRONMENT = ". The exception is a cluster that is not under test; there, use `all` to select it"
 _SYNONYMS = {"warnings": ALL}
 
 
@@ -113,9 +114,10 @@ def describe_mistake(code: str) -> str | None:
         return None
     known = warning_codes()
     if level_of(code, is_ruled_out=False) == "failure":
-        return f"{code} is never a warning: it always fails the run"
+        return f"{code} is never a warning: it always fails the run{_UNLESS_ENVIRONMENT}"
     if code in catalog.violation_types():
-        return f"{code} is never a warning: it fails a run if its guarantee is enforced, and is harmless otherwise"
+        rule = "it fails a run if its guarantee is enforced, and is harmless otherwise"
+        return f"{code} is never a warning: {rule}{_UNLESS_ENVIRONMENT}"
     if its_codes := [other for other in known if code in catalog.guarantees_with(other)]:
         return f"{code} is a guarantee, not the code of a warning; its codes are {join_with_and(its_codes)}"
     hint = did_you_mean(code, known) if code else ""
@@ -133,6 +135,9 @@ def _mistakes(policy: WarningPolicy) -> Iterator[tuple[str, str]]:
     """Yields (keyword, message) for each unknown code, and for each code that is in both lists."""
     for keyword, codes in zip(KEYWORDS, (policy.fail_on, policy.accept), strict=True):
         for code in codes:
+            # Such a code is a warning if the cluster is not under test. In other runs, naming it changes nothing.
+            if keyword == "fail_on" and level_of(code, is_ruled_out=False) == "failure":
+                continue
             if code != ALL and (message := describe_mistake(code)):
                 yield keyword, message
     for code in policy.accept:

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from onethrone.checker.history import read
 from onethrone.checker.history.custom import PREFIX, is_custom
+from onethrone.checker.model.ledger import CLUSTER
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
@@ -41,6 +42,7 @@ from onethrone.nemesis import SEED_MAX
 TRY_FIX = "Try the release that has the fix"
 ERROR_LINES_MAX = 20
 """Maximum number of lines that are quoted from an error. The last ones are kept, since they have the advice."""
+LONG_RUN_MINUTES = 30
 _STARVED = {"starved", "clock-error", "slow-boot"}
 _UNFINISHED = {"ended-early", "cut-off", "harness-failed"}
 _TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
@@ -83,6 +85,8 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
     if not simulated and not (folder / "schedule.json").exists():
         return [NextStep("Check the history again", again)]
     is_harmful = verdict.valid != "unknown" and verdict.main_finding is not None
+    if verdict.subjects and verdict.valid is True:  # what the cluster did to them is no bug of theirs
+        is_harmful = any(not one.is_environment and one.causes != [CLUSTER] for one in verdict.warnings)
     if is_harmful and depends_on_test_ops(path, verdict.findings[0]):
         return [
             NextStep.of("Check the history again (only your test can reproduce this run)", "check", str(folder)),
@@ -132,7 +136,11 @@ def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
         yield NextStep("Repeat the run with your normal timeouts", confirm_command(folder))
     if not _generates_faults(plan):
         return
-    if verdict.valid is True:
+    if verdict.valid is True and verdict.subjects:
+        # Their default run has the same scenarios for every seed, so only more time brings other faults.
+        minutes = max(LONG_RUN_MINUTES, round(4 * verdict.run.get("length_s", 0) / 60))
+        yield NextStep.of("Try more faults", "run", "--plan", str(plan), "--time-limit", f"{minutes}m", *options)
+    elif verdict.valid is True:
         other_seed = seed % SEED_MAX + 1 if isinstance(seed, int) else 1
         yield NextStep.of("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed), *options)
     elif {reason.code for reason in verdict.inconclusive} & _TOO_SHORT:

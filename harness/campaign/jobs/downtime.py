@@ -20,17 +20,19 @@ class DowntimeTotals(msgspec.Struct, frozen=True):
     counted_runs: RunsOfJob = 0
     """The number of runs that counted lost and duplicated writes."""
     lost: Amount = 0
-    duplicated: Amount = 0
+    duplicated: Amount | None = 0
+    """None if no run found any, and some run that counted its lost writes could not look for them."""
 
     def __add__(self, other: DowntimeTotals) -> DowntimeTotals:
         """Returns the totals of the runs of both."""
+        counts = self.duplicated, other.duplicated
         return DowntimeTotals(
             self.runs + other.runs,
             max(self.failover_downtime_s, other.failover_downtime_s),
             max(self.downtime_s, other.downtime_s),
             self.counted_runs + other.counted_runs,
             self.lost + other.lost,
-            self.duplicated + other.duplicated,
+            None if None in counts and not any(counts) else sum(filter(None, counts)),
         )
 
     def describe(self, name: str) -> str:
@@ -47,5 +49,9 @@ class DowntimeTotals(msgspec.Struct, frozen=True):
         writes = "lost and duplicate writes were not counted"
         if self.counted_runs:
             counted = plural(self.counted_runs, "run")
-            writes = f"{plural(self.lost, 'acknowledged write')} lost, {self.duplicated:,} duplicated in {counted}"
+            writes = f"{plural(self.lost, 'acknowledged write')} lost"
+            if self.duplicated is None:
+                writes += f" in {counted}; duplicates were not counted"
+            else:
+                writes += f", {self.duplicated:,} duplicated in {counted}"
         return f"{name} was down for {' and '.join(times) or 'under 1 s'}; {writes}"

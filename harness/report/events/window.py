@@ -53,7 +53,9 @@ def window_of(evidence: RunEvidence, finding: ViolationRecord, about: Sequence[R
     else:
         began = min([finding.time, *times])
         harm = next((span for span in finding.spans if span[0] - SLACK_NS <= began <= span[1]), (began, finding.time))
-        times += [finding.time, *harm, *(since for since, _ in finding.spans), *(op.time for op in proof)]
+        times += [finding.time, *harm, *(op.time for op in proof)]
+        if not finding.service:  # a service can be harmed in every fault of a run, and its proof picks one example
+            times += [since for since, _ in finding.spans]
     onsets = [time for host in finding.servers if (time := _unsettled_since(timeline, host, harm[0])) is not None]
     if finding.gap:
         times.append(finding.gap.since)

@@ -19,7 +19,8 @@ Such a run takes minutes and does not fail every time, which leads to these rule
     severe guarantee does not.
 7.  The runs form a `Series`. Spare labs run further tries, and then the next candidates. A search that is resumed in
     the same folder repeats only the runs that were interrupted.
-8.  A kind of election may forbid changes that could turn one bug into another (`shrink_keeps_cause`).
+8.  A kind of election may forbid changes that could turn one bug into another (`shrink_keeps_cause`). The
+    violation of a run's subject always keeps its code and its cause.
 9.  A search for a warning (`harness.runs.series.goals`) treats that warning like a violated guarantee, and ignores
     others.
 
@@ -107,7 +108,7 @@ class HostSearch:
         schedule = schedule.in_units_of(self._time_unit_s)
         self._plan, self._original, self._guarantees, self._folder = plan, schedule, guarantees, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
-        self._codes = suspects.codes if self._keeps_cause else frozenset()
+        self._codes = suspects.codes if self._keeps_cause else suspects.required_codes
         until_violation = [] if suspects.before is None else [self._reduced(suspects.before)]
         self._reruns = [*until_violation, schedule]
         self._guesses = [self._reduced(guess) for guess in suspects.guesses]
@@ -550,7 +551,7 @@ def violated_alike(record: RunRecord, codes: Collection[str]) -> tuple[str, ...]
     If `codes` includes violation codes of a guarantee, that guarantee counts only if the run has one of those codes.
     """
     constrained = set(map(catalog.guarantee_of, codes))
-    alike = {catalog.guarantee_of(code) for code in record.codes if code in codes}
+    alike = {catalog.guarantee_of(code) for code in (*record.codes, *record.causes) if code in codes}
     return tuple(guarantee for guarantee in record.violated if guarantee in alike or guarantee not in constrained)
 
 

@@ -42,6 +42,8 @@ class Suspects(NamedTuple):
     """Subsets of the faults that may be enough to cause the violation, the likeliest first."""
     codes: frozenset[str] = frozenset()
     """The code of the worst violation of each violated guarantee."""
+    required_codes: frozenset[str] = frozenset()
+    """The codes that a smaller case must keep, whatever the kind of election (`goals.codes_of_services`)."""
 
 
 def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: str) -> Suspects:
@@ -76,7 +78,12 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: st
     guesses = [variant for guess in filter(None, guesses) for variant in _with_earlier_changes(schedule, guess)]
     guesses = [variant for guess in guesses for variant in (with_lasting_faults(schedule, guess), guess)]
     codes = {violation.guarantee: violation.code for violation in reversed(verdict.worst_first)}
-    return Suspects(frozenset(before(worst)), tuple(dict.fromkeys(filter(None, guesses))), frozenset(codes.values()))
+    return Suspects(
+        frozenset(before(worst)),
+        tuple(dict.fromkeys(filter(None, guesses))),
+        frozenset(codes.values()),
+        goals.codes_of_services(verdict),
+    )
 
 
 def _with_earlier_changes(schedule: Schedule, ids: frozenset[str]) -> list[frozenset[str]]:

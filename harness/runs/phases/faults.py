@@ -135,6 +135,7 @@ def _create_driver(context: RunContext, schedule: Schedule, watch: RunWatch | No
             rejoin_s=max(plan.time.request_s, context.boot_s),
             extends_for_clients=_has_default_time_limit(context),
             fills_time_limit=time_slack(plan, context.system) == 1,
+            has_spare_time=usual_length_s(plan, context.system) is not None,
         ),
         stops=StopRules(
             objection=lambda: context.rules.objection(context.deployment, context.monitor, context.folder.history),

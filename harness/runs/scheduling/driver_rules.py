@@ -20,6 +20,7 @@ class WaitRules(NamedTuple):
         extends_for_clients: Whether the time in which only clients are recovering is added to the time limit.
         fills_time_limit: Whether the faults last until the time limit, so that a long wait displaces some. If not, the
             time spent waiting for a supervisor's restarts is added to the limit.
+        has_spare_time: Whether the schedule usually ends well before the time limit.
     """
 
     settle_s: float | None = None
@@ -27,6 +28,7 @@ class WaitRules(NamedTuple):
     rejoin_s: float = 60.0
     extends_for_clients: bool = False
     fills_time_limit: bool = True
+    has_spare_time: bool = False
 
 
 class StopRules(NamedTuple):

@@ -392,7 +392,7 @@ class NemesisDriver:
         elif entry.begins_round and waited_s - for_clients_s > max(LONG_WAIT * self._waits.detect_s, LONG_WAIT_MIN_S):
             advice = (
                 ", so the run has time for fewer faults; raise --time-limit to fit more"
-                if self._schedule.limit_s and self._waits.fills_time_limit
+                if self._schedule.limit_s and self._waits.fills_time_limit and not self._waits.has_spare_time
                 else ""
             )
             self._progress.log(f"the next fault waited {waited_s:.0f} s for the cluster to converge{advice}")

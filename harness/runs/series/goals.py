@@ -34,8 +34,21 @@ def for_finding(warning: ViolationRecord) -> str:
 
     Otherwise a search for the writes that an application lost could end at those that the cluster loses anyway.
     """
-    own = (name for name in warning.names if catalog.guarantee_of(name) == warning.guarantee)
-    return for_warning(next(own, warning.code))
+    return for_warning(_own_name(warning) or warning.code)
+
+
+def _own_name(finding: ViolationRecord) -> str | None:
+    """Returns the finding's code or "CODE:CAUSE", whichever first stands for its own guarantee."""
+    return next((name for name in finding.names if catalog.guarantee_of(name) == finding.guarantee), None)
+
+
+def codes_of_services(verdict: Verdict) -> frozenset[str]:
+    """Returns the code or "CODE:CAUSE" of each guarantee's worst violation, if that is about a subject of the run.
+
+    One guarantee covers unrelated bugs of such a service, so a smaller case has to keep these codes.
+    """
+    worst = {violation.guarantee: violation for violation in reversed(verdict.worst_first)}
+    return frozenset(filter(None, (_own_name(one) for one in worst.values() if one.service in verdict.subjects)))
 
 
 def warning_code(goal: str) -> str | None:
@@ -79,8 +92,9 @@ def of_verdict(verdict: Verdict, named: str = "") -> tuple[str, ...]:
     """
     if named and named in verdict.violated:
         return (named,)
-    if warning_code(named):
-        return (named,)
+    if code := warning_code(named):
+        worst = worst_finding(verdict, named)
+        return (for_finding(worst) if worst and worst.service and code == worst.code else named,)
     if not named and verdict.violations:
         return tuple(dict.fromkeys(violation.guarantee for violation in verdict.worst_first))
     for warning in verdict.warnings:
