@@ -26,5 +26,5 @@ def totals_of(application: ApplicationSummary) -> DowntimeTotals:
         downtime_s=max(lengths_s.values(), default=0),
         counted_runs=0 if application.lost is None else 1,
         lost=(application.lost or 0) + application.never_arrived,
-        duplicated=application.duplicated or 0,
+        duplicated=(application.duplicated or 0) if application.lost is None else application.duplicated,
     )

@@ -45,6 +45,7 @@ from onethrone.plugins.applications.checker.delivery import DeliveryGap, unclear
 from onethrone.plugins.applications.checker.loss_causes import APPLICATION, SAME_TIME_NS, longest_retry_ns
 from onethrone.plugins.applications.checker.observations import ListObservation, final_list, series
 from onethrone.plugins.applications.checker.run_part import applications_of
+from onethrone.plugins.applications.checker.workers import names_of, workers_of
 
 EXAMPLES_MAX: Final = 5
 
@@ -185,15 +186,29 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Li
     name, lost_by = account.writer, account.counts.lost_by
     # The explanation follows the first write, so choose one that the application has to answer for.
     shown = [write for write in lost if write.cause == APPLICATION] or lost
-    proof = [listed.answer, *(op for write in (shown[0], shown[-1]) for op in (write.request, write.answer))]
+    first = shown[0]
+    proof = [_first_without(table, name, first).answer, first.request, first.answer]
     opening = f"{_title(listed)} of {name} is missing"
-    finding = lost_writes.new_finding(findings, account, lost, opening, proof, shown[0].answer.time)
+    finding = lost_writes.new_finding(findings, account, shown, opening, proof, first.answer.time)
     finding.service, finding.advice = name, _advice(table, account)
     finding.spans = _spans([Attempt(write.request, write.answer) for write in lost])
     finding.numbers |= {f"lost_by_{cause}": count for cause, count in lost_by.items()}
-    finding.numbers |= _life_numbers(table, name, lost)
+    finding.numbers |= _life_numbers(table, name, shown)
     finding.message += "".join(f". {text}" for text in (*_describe_lives(finding), _describe_causes(finding)))
+    # The message is about the writes shown, but options and totals apply to all of them.
+    finding.numbers["lost"], finding.causes = len(lost), sorted({write.cause for write in lost})
     findings.append(finding, ["presence"], is_tolerated=not application_ledger.exceeds_limit(table, name, lost))
+
+
+def _first_without(table: Table, name: str, write: Write) -> ListObservation:
+    """Returns the list from which a lost write vanished, or the first one that skipped it, or else the last one."""
+    lists = series(table, name)
+    gone = lists.vanished.get(write.value)
+    for one in lists.observations:
+        is_due = one.answer.time >= gone.until if gone else one.newest > write.value
+        if is_due and one.asked_at > write.answer.time and (one.asked is None or write.value in one.asked):
+            return one
+    return lists.observations[-1]
 
 
 def _life_numbers(table: Table, name: str, lost: Sequence[Write]) -> dict[str, float]:
@@ -245,8 +260,9 @@ def _advice(table: Table, account: Account) -> str:
         return f"To reduce write loss, configure {setting}" if setting else ""
     if has_vanished:
         return f"Check whether {name} lists writes from a cache or buffer that it later drops, or overwrites newer data"
+    suspects = " or ".join([name, *names_of(table, workers_of(table))])
     advice = (
-        f"Check whether {name} swallows database errors, answers before it commits, or takes a job off its queue "
+        f"Check whether {suspects} swallows database errors, answers before it commits, or takes a job off its queue "
         "before the job is done"
     )
     if applications_of(table.run)[name].kind == "http":
@@ -259,7 +275,12 @@ def _advice(table: Table, account: Account) -> str:
 
 
 def _describe_causes(finding: ViolationRecord) -> str:
-    """Returns a sentence for each cause of a finding's lost writes, without the last period."""
+    """Returns a sentence for each cause of a finding's lost writes, without the last period.
+
+    If the application lost some itself, the text is only about those.
+    """
+    if APPLICATION in finding.causes:
+        return EVIDENCE[APPLICATION].format(part=" for its own losses" if len(finding.causes) > 1 else "")
     sentences = []
     for cause, text in EVIDENCE.items():
         if count := int(finding.numbers.get(f"lost_by_{cause}", 0)):
@@ -306,7 +327,10 @@ def _new_finding(
     """Returns a finding about some writes, dated at the first of them. `text` says what is wrong with the list."""
     examples = ", ".join(str(write.invoke.value) for write in writes[:EXAMPLES_MAX])
     message = f"{_title(listed)} of {name} {text}: {examples}{', ...' if len(writes) > EXAMPLES_MAX else ''}"
-    proof: list[Op] = [listed.answer, *(op for write in writes[:EXAMPLES_MAX] for op in write if op)]
+    # The earliest list that shows it keeps the rest of the run out of the explanation.
+    value, lists = writes[0].invoke.value, series(table, name).observations
+    showing = (one for one in lists if value in (one.repeats if kind is DUPLICATE_WRITE else one.values))
+    proof: list[Op] = [next(showing, listed).answer, *filter(None, writes[0])]
     acknowledged = application_ledger.account(table, name).counts.acknowledged
     numbers = {"writes": len(writes), "acknowledged": acknowledged, "first": writes[0].invoke.value}
     finding = findings.new(kind, message, [op.index for op in proof], [], _span(writes[0])[1], **numbers)
@@ -334,14 +358,18 @@ def _count(of: Phrases) -> int:
 
 
 def _describe_loss(finding: ViolationRecord) -> str:
-    """Describes an application's lost writes, and names who lost them only if that is proven for all of them."""
+    """Describes an application's lost writes, its own first, and names who lost them only if that is proven."""
     name, share = finding.service, lost_writes.share(finding)
     if finding.causes == [APPLICATION]:
         return f"{name} lost {share}"
     if finding.causes == [ledger.CLUSTER]:
         return f"The cluster lost {share} of {name}"
     if own := int(finding.numbers.get(f"lost_by_{APPLICATION}", 0)):
-        return f"{share} to {name} were lost, {own:,} of them by {name} itself"
+        others, acknowledged = int(finding.numbers["lost"]) - own, int(finding.numbers["acknowledged"])
+        rest = f"the cluster lost {others:,} more"
+        if ledger.UNKNOWN in finding.causes:
+            rest = f"{plural(others, 'more is', 'more are')} missing"
+        return f"{name} lost {own:,} of {acknowledged:,} acknowledged writes, and {rest}"
     return f"{share} to {name} {'was' if finding.numbers.get('lost') == 1 else 'were'} lost"
 
 

@@ -14,7 +14,7 @@ from onethrone.plugins.applications.checker import (
 from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.scenario_evidence import EVIDENCE_CHECKS
 from onethrone.plugins.applications.checker.verdict_part import ApplicationVerdict
-from onethrone.plugins.applications.checker.workers import untested_services
+from onethrone.plugins.applications.checker.workers import names_of, untested_services, workers_of
 
 
 class ApplicationChecks(Checks):
@@ -35,4 +35,5 @@ class ApplicationChecks(Checks):
     def part(self, table: Table) -> ApplicationVerdict | None:
         """Measures the downtime of each application."""
         summaries = downtime.summaries(table)
-        return ApplicationVerdict(summaries, untested_services(table)) if summaries else None
+        workers = names_of(table, workers_of(table))
+        return ApplicationVerdict(summaries, untested_services(table), workers) if summaries else None

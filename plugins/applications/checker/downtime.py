@@ -75,6 +75,8 @@ class FailedRequests(msgspec.Struct, frozen=True):
     count: int = 0
     stored: int | None = None
     """How many of their values were listed anyway. None without a complete list."""
+    stored_at_least: int = 0
+    """Without a complete list, how many of their values were there when they were last asked for."""
 
 
 class ApplicationSummary(msgspec.Struct, frozen=True):
@@ -164,10 +166,11 @@ def _failed(table: Table, name: str, how: str) -> FailedRequests:
     failed = (one for one in sent(applications.requests(table, name)) if not one.is_ok)
     values = [one.invoke.value for one in failed if applications.how_it_failed(one) == how]
     listed = observations.final_list(table, name)
+    seen = sum(1 for value in values if value in observations.series(table, name).present)
     if listed is None or application_ledger.fates(table, name).hidden:
-        return FailedRequests(len(values))
+        return FailedRequests(len(values), stored_at_least=seen)
     if listed.asked is not None and not all(value in listed.asked for value in values):
-        return FailedRequests(len(values))
+        return FailedRequests(len(values), stored_at_least=seen)
     return FailedRequests(len(values), sum(1 for value in values if value in listed.values))
 
 

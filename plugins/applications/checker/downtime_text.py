@@ -56,10 +56,36 @@ def length(outage: ApplicationOutage) -> str:
 def shares_ns(outage: ApplicationOutage) -> tuple[int, int]:
     """Returns how long the cluster took to recover, and how much longer the application took.
 
-    Both are rounded to tenths of a second, so that with `blocked_ns` they add up to the length that a reader sees.
+    The application's share is the figure in the table of limits. Both are rounded to tenths of a second. With
+    `blocked_ns`, they add up to the length that a reader sees, unless the outage `has_other_time`.
     """
+    cluster_ns, rest_ns = _split_ns(outage)
+    counted_ns = _rounded(outage.counted_ns)
+    if has_other_time(outage):
+        return cluster_ns, counted_ns
+    # The two measurements of the cluster's recovery can differ by a request or two.
+    if counted_ns >= OUTAGE_MIN_NS and abs(rest_ns - counted_ns) < min(cluster_ns, OUTAGE_MIN_NS):
+        return cluster_ns + rest_ns - counted_ns, counted_ns
+    return cluster_ns, rest_ns
+
+
+def _split_ns(outage: ApplicationOutage) -> tuple[int, int]:
+    """Returns the rounded times before and after the cluster had recovered, without `blocked_ns`."""
     cluster_ns, total_ns = _rounded(outage.cluster_recovered_at - outage.since), _rounded(outage.until - outage.since)
     return cluster_ns, max(0, total_ns - cluster_ns - blocked_ns(outage))
+
+
+def has_other_time(outage: ApplicationOutage) -> bool:
+    """Returns True if part of an outage belongs to no share, such as a second failover or TCP's backoff."""
+    if outage.failed_share < 1 and not blocked_ns(outage):  # it is described by its errors, and not as downtime
+        return False
+    return _split_ns(outage)[1] - outage.counted_ns >= OUTAGE_MIN_NS
+
+
+def describe_counted(outage: ApplicationOutage) -> str:
+    """Says how much of an outage counts as the application's downtime."""
+    counted = _format(outage.counted_ns) if outage.counted_ns >= OUTAGE_MIN_NS else NO_OUTAGE
+    return f"{counted} of that counts against the limit"
 
 
 def blocked_ns(outage: ApplicationOutage) -> int:
@@ -79,6 +105,13 @@ def describe_outage(outage: ApplicationOutage, name: str) -> str:
 
 def describe_shares(outage: ApplicationOutage, name: str, cluster: str) -> str:
     """Says how much of an outage was the cluster's, as in "etcd recovered in 2.0 s; api needed another 9.0 s"."""
+    if has_other_time(outage):
+        return describe_counted(outage) + ("" if outage.is_over else f"; {name} never recovered")
+    return _describe_split(outage, name, cluster)
+
+
+def _describe_split(outage: ApplicationOutage, name: str, cluster: str) -> str:
+    """Like `describe_shares`, for an outage whose shares add up to its length."""
     # A name such as "the cluster of pg1 and pg2" would hide the numbers.
     if not cluster or describe_cluster(cluster) != cluster:
         cluster = "the cluster"
@@ -158,12 +191,15 @@ def describe_stored(requests: FailedRequests) -> str:
     >>> [describe_stored(FailedRequests(3, stored)) for stored in (3, 1, 0, None)]
     ['all of them were stored', '1 of them was stored', 'none of them was stored', 'may have taken effect']
     """
-    if requests.stored is None:
-        return "may have taken effect"
+    stored, prefix = requests.stored, ""
+    if stored is None:
+        if not requests.stored_at_least:
+            return "may have taken effect"
+        stored, prefix = requests.stored_at_least, "at least "
     if requests.count == 1:
-        return "it was stored" if requests.stored else "it was not stored"
-    how_many = {0: "none", requests.count: "all"}.get(requests.stored, f"{requests.stored:,}")
-    return f"{how_many} of them {'were' if requests.stored > 1 else 'was'} stored"
+        return "it was stored" if stored else "it was not stored"
+    how_many = {0: "none", requests.count: "all"}.get(stored, f"{prefix}{stored:,}")
+    return f"{how_many} of them {'were' if stored > 1 else 'was'} stored"
 
 
 def sentences(applications: Sequence[ApplicationSummary], cluster: str) -> str:

@@ -26,6 +26,7 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.plugins.applications.checker import application_recovery, application_writes
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 from onethrone.plugins.applications.checker.downtime_text import NO_OUTAGE, length
+from onethrone.plugins.applications.checker.loss_causes import APPLICATION
 from onethrone.plugins.applications.checker.outages import OUTAGE_MIN_NS
 from onethrone.plugins.applications.checker.run_part import ApplicationEntry, applications_of
 
@@ -38,9 +39,9 @@ _STATUS: Final[dict[Level, LimitStatus]] = {
 }
 """The status for each level of a finding, worst first."""
 _LOST_BY: Final = {
-    "application": "by the application",
+    APPLICATION: "by the application",
     ledger.CLUSTER: "by the cluster",
-    ledger.UNKNOWN: "cause unknown",
+    ledger.UNKNOWN: "for an unknown reason",
 }
 _NO_LIST: Final = "the application has no list"
 
@@ -90,6 +91,10 @@ class LimitTable:
         if own.never_arrived:
             counts["never arrived"] = own.never_arrived
         notes = [f"{count:,} {what}" if len(counts) > 1 else what for what, count in counts.items()]
+        counted = (own.lost or 0) + own.never_arrived
+        if own.lost_by.get(APPLICATION) and not own.never_arrived and ledger.LOST_WRITE not in self._entry.rules_out:
+            counted, label = own.lost_by[APPLICATION], _LOST_BY[APPLICATION]  # the limit applies only to these
+            notes = [label, *(f"{count:,} more {what}" for what, count in counts.items() if what != label)]
         if self._findings(["application-stalled"]) and not own.never_arrived:
             notes.append(f"but writes stopped arriving for over {self._entry.max_delay_s:g} s")
         measured = f"at least {sum(counts.values()):,}" if counts else "unknown"
@@ -99,7 +104,7 @@ class LimitTable:
         elif own.pending:
             notes.append(f"{own.pending:,} {'more ' if counts else ''}had not arrived yet")
         if own.lost is not None and (own.lost or own.never_arrived or status != "inconclusive"):
-            measured = f"{own.lost + own.never_arrived:,} of {own.succeeded:,}"
+            measured = f"{counted:,} of {own.succeeded:,}"
         return LimitResult(own.name, name, status, measured, limit, ", ".join(notes))
 
     def _duplicates(self) -> LimitResult:

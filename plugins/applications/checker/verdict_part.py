@@ -26,6 +26,8 @@ class ApplicationVerdict(VerdictPart):
     """The downtime, lost writes and duplicate writes of each of the user's applications."""
     untested_services: list[str] = msgspec.field(default_factory=list)
     """The other services that connected to the cluster, but that no client fault hit."""
+    workers: list[str] = msgspec.field(default_factory=list)
+    """The other services that are part of the applications."""
 
     def limits(self, run: RunOp, results: Sequence[Result], reasons: Sequence[Reason]) -> list[LimitResult]:
         """Returns the four limits of each application."""

@@ -57,4 +57,9 @@ def untested_services(table: Table) -> list[str]:
         and fact.host in (fault.value.targets or ())
         and extent.recorded - table.when("service-down", of=fact.host).sure
     }
-    return [table.run.services[host].name or host for host in connected_services(table) if host not in hit]
+    return names_of(table, [host for host in connected_services(table) if host not in hit])
+
+
+def names_of(table: Table, hosts: list[str]) -> list[str]:
+    """Returns the names of the services on these hosts."""
+    return [table.run.services[host].name or host for host in hosts]

@@ -19,7 +19,7 @@ from onethrone.plugins.applications.checker.ops import (
     APPLICATION_READ,
     APPLICATION_WRITE,
 )
-from onethrone.plugins.applications.checker.run_part import applications_of
+from onethrone.plugins.applications.checker.run_part import applications_of, possible_workers_of
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 
 SCANNED_LINES_MAX = 50_000
@@ -27,6 +27,12 @@ SCANNED_LINES_MAX = 50_000
 
 LATE_LOG_NS = 60_000_000_000
 """How much later an application may still log something about a write, for example after a timeout."""
+
+_LISTED_AS = {
+    "lost-write": "lacks the write {}",
+    "application-duplicate-write": "has the write {} more than once",
+    "application-refused-write-applied": "has the write {}",
+}
 
 
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
@@ -37,16 +43,29 @@ def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]
     yield from _outage(evidence, finding)
     if finding.since is None:
         for write in [op for op in evidence.proof(finding) if op.f == APPLICATION_WRITE][:1]:
-            yield from islice(_mentions(evidence, applications_of(run)[finding.service].host, write), 2)
+            for host in dict.fromkeys([applications_of(run)[finding.service].host, *possible_workers_of(run)]):
+                name = finding.service
+                if host != applications_of(run)[name].host:
+                    name = run.services[host].name or host
+                yield from islice(_mentions(evidence, host, name, write), 2)
+            yield from _listing(evidence, finding, write)
 
 
-def _mentions(evidence: RunEvidence, host: str, write: Op) -> Iterator[RunEvent]:
-    """Yields the lines in an application's log that contain the value of a write."""
+def _listing(evidence: RunEvidence, finding: ViolationRecord, write: Op) -> Iterator[RunEvent]:
+    """Yields what the list that a finding cites shows about a write."""
+    for op in evidence.proof(finding):
+        if op.f == APPLICATION_LIST and finding.code in _LISTED_AS:
+            text = f"the list of {op.via} {_LISTED_AS[finding.code].format(write.value)}"
+            yield RunEvent(op.time, text, "cited op", ops=(op.index,))
+
+
+def _mentions(evidence: RunEvidence, host: str, name: str, write: Op) -> Iterator[RunEvent]:
+    """Yields the lines in a service's log that contain the value of a write."""
     value = re.compile(rf"(?<![\d.:]){re.escape(str(write.value))}(?!\d)")
     lines = evidence.logs.between(host, write.time - SLACK_NS, write.time + LATE_LOG_NS)
     for line in islice(lines, SCANNED_LINES_MAX):
         if value.search(line.message):
-            yield RunEvent(line.time, f"{write.via} logs {in_quotes(evidence.logs.cite(line).message)}", "log line")
+            yield RunEvent(line.time, f"{name} logs {in_quotes(evidence.logs.cite(line).message)}", "log line")
 
 
 def _outage(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:

@@ -66,7 +66,7 @@ class ApplicationsPage(PageExtension):
         """Returns the applications' lanes."""
         roles = _host_roles(run.timeline.run) if run.timeline.run else {}
         if run.table:
-            roles |= dict.fromkeys(workers_of(run.table), "application")
+            roles |= dict.fromkeys(workers_of(run.table), "worker")
         if not summaries_of(self.verdict):
             return TimelineLayer(host_roles=roles)
         return TimelineLayer(

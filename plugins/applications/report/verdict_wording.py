@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.figures import proven_findings
 from onethrone.harness.report.formatting import duration, visible
@@ -12,7 +13,7 @@ from onethrone.harness.report.wording import KeyFigure, TerminalRow, VerdictWord
 from onethrone.plugins.applications.checker import downtime_text
 from onethrone.plugins.applications.checker.downtime import ApplicationSummary
 from onethrone.plugins.applications.checker.verdict_part import ApplicationVerdict, summaries_of
-from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
+from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC, dead_first_seed, restarted_proxy
 
 _EXPLANATIONS = {
     "no-application-writes": (
@@ -50,6 +51,7 @@ def wording(verdict: Verdict) -> VerdictWording:
         explanations=_EXPLANATIONS,
         rows=[_missing_row(verdict), *_rows(verdict)],
         ways_to_fail=_WAYS_TO_FAIL if verdict.subjects else {},
+        tested=list(_tested_workers(verdict)),
         untested=[*_untested_services(verdict), *((rank, phrase) for phrase in _untested_client_scenarios(verdict))],
         figures=list(_figures(verdict, proven_findings(verdict))),
     )
@@ -82,6 +84,13 @@ def _figures(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator[
             yield 5, KeyFigure(f"{count:,}", label, stored, link="applications")
 
 
+def _tested_workers(verdict: Verdict) -> Iterator[str]:
+    """Yields a phrase that names the workers that a client fault hit, if any."""
+    part = verdict.parts.get(ApplicationVerdict)
+    if part and (names := [visible(name) for name in part.workers if name not in part.untested_services]):
+        yield f"client faults on the {'worker' if len(names) == 1 else 'workers'} {join_with_and(names)}"
+
+
 def _untested_services(verdict: Verdict) -> Iterator[tuple[int, str]]:
     """Yields a ranked phrase that names the services that no client fault hit, if any."""
     part = verdict.parts.get(ApplicationVerdict)
@@ -97,6 +106,11 @@ def _untested_client_scenarios(verdict: Verdict) -> Iterator[str]:
         if result.name == "switchover" and not result.tested:  # it knows why
             reaches.pop("switchover", None)
             yield from (f"planned failover ({reason})" for reason in result.reasons[:1])
+    # One needs a proxy and the other needs none, so every stack rules one of them out.
+    for one in (restarted_proxy, dead_first_seed):
+        if one.name in reaches and reaches[one.name].impossible:
+            del reaches[one.name]
+            break
     groups = {
         "missed the target": [name for name, reach in reaches.items() if reach.tried and not reach.reached],
         "did not run": [name for name, reach in reaches.items() if not (reach.tried or reach.impossible)],
@@ -117,7 +131,9 @@ def _downtime(verdict: Verdict, findings: Sequence[ViolationRecord]) -> Iterator
         label = f"downtime of {name} {'in the worst failover' if outage.is_failover else 'without a failover'}"
         cluster_ns, own_ns = downtime_text.shares_ns(outage)
         note = f"the cluster took {duration(cluster_ns)}" if cluster_ns else "the cluster kept serving"
-        if blocked_ns := downtime_text.blocked_ns(outage):
+        if downtime_text.has_other_time(outage):
+            note = downtime_text.describe_counted(outage)
+        elif blocked_ns := downtime_text.blocked_ns(outage):
             note += f", and a fault disrupted the route for {duration(blocked_ns)}"
         elif not own_ns:  # the cluster's own outage may have gone on
             note = "the cluster was unavailable too"

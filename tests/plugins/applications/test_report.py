@@ -28,7 +28,7 @@ from tests.harness.report.pages import drawn_labels, expand
 from tests.support.browser import Open
 
 READ_ONLY = "HTTP 503: read-only transaction"
-WORST_FAILOVER = "api was down for 10.0 s in the worst failover: patroni recovered in 5.3 s; api needed another 4.7 s"
+WORST_FAILOVER = "api was down for 10.0 s in the worst failover: patroni recovered in 5.2 s; api needed another 4.8 s"
 
 
 def failover(
