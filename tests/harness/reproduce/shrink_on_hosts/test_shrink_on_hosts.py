@@ -316,7 +316,7 @@ def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
     monkeypatch.chdir(tmp_path)
     run = unpack("real-system")
     verdict, whole = check(run), schedules.load(run / "schedule.json")
-    before, guesses, _ = find_suspects(run, verdict, whole, verdict.violations[0].guarantee)
+    before, guesses, _, _ = find_suspects(run, verdict, whole, verdict.violations[0].guarantee)
     assert before is not None
     assert guesses
     assert all(guess <= before for guess in guesses[:1])
