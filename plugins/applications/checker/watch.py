@@ -137,6 +137,10 @@ class _ApplicationWatch(_RequestWatch):
     _given_up_at = -FOREVER
     """When a wait last gave up on an outage that healing did not end."""
 
+    def end_wait(self) -> None:
+        if self._normal is not None:  # until then, the errors are needed to learn what is normal
+            super().end_wait()
+
     def needs_time(self, cluster: RecoveredCluster, now_ns: int) -> bool:
         table, requests, steps_at = cluster.table, self._requests(), rules.steps_at(cluster.table)
         self.needs_past = False

@@ -459,6 +459,12 @@ def test_a_wait_does_not_end_while_a_few_errors_may_be_the_start_of_an_outage() 
     assert waits_end_s(builder, 31) == [pytest.approx(PROMOTED_S + 4 + 66, abs=1)]
 
 
+def test_a_wait_before_the_first_fault_does_not_forget_the_usual_errors() -> None:
+    builder = failover()
+    send(builder, one_in(20, since_s=0))
+    assert waits_end_s(builder, 29, 31)[1] < 50
+
+
 def test_no_wait_includes_an_application_that_has_exited_for_good() -> None:
     builder = failover()
     crash(builder, 30.1, restarts=False)
