@@ -188,7 +188,7 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Li
     shown = [write for write in lost if write.cause == APPLICATION] or lost
     first = shown[0]
     proof = [_first_without(table, name, first).answer, first.request, first.answer]
-    opening = f"{_title(listed)} of {name} is missing"
+    opening = f"{_title(listed)} of {name} is missing" if len(shown) == len(lost) else f"{name} itself lost"
     finding = lost_writes.new_finding(findings, account, shown, opening, proof, first.answer.time)
     finding.service, finding.advice = name, _advice(table, account)
     finding.spans = _spans([Attempt(write.request, write.answer) for write in lost])

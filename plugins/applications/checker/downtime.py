@@ -11,11 +11,13 @@ of Onethrone's own clients if there are any:
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
-from onethrone.plugins.applications.checker import gaps, late_errors, observations
+from onethrone.plugins.applications.checker import caps, delivery, gaps, late_errors, observations
 from onethrone.plugins.applications.checker import ledger as application_ledger
 from onethrone.plugins.applications.checker import recovery_rules as rules
 from onethrone.plugins.applications.checker import requests as applications
@@ -29,6 +31,9 @@ from onethrone.plugins.applications.checker.outages import Outage, commonest_err
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS, TestedApplication
 from onethrone.plugins.applications.checker.run_part import DEFAULT_MAX_DOWNTIME_S, applications_of
 from onethrone.plugins.applications.checker.switchovers import switchovers
+
+DELIVERY_GAP_MIN_NS: Final = 3_000_000_000
+"""A shorter wait for writes may only be the time between two lists."""
 
 
 class ApplicationOutage(msgspec.Struct, frozen=True):
@@ -112,6 +117,8 @@ class ApplicationSummary(msgspec.Struct, frozen=True):
     """The acknowledged writes that were missing when the run ended, but may only have been late."""
     max_lost_writes: int = 0
     planned_failovers: list[PlannedFailover] = []
+    delivery_gaps: list[tuple[int, int]] = []
+    """The periods in which it acknowledged writes, but none reached its list."""
 
 
 def summaries(table: Table) -> list[ApplicationSummary]:
@@ -149,7 +156,16 @@ def _summary(table: Table, application: TestedApplication) -> ApplicationSummary
         pending=len(fates.pending),
         max_lost_writes=entry.max_lost_writes,
         planned_failovers=_planned_failovers(written, outages),
+        delivery_gaps=_delivery_gaps(table, name),
     )
+
+
+def _delivery_gaps(table: Table, name: str) -> list[tuple[int, int]]:
+    """Returns the noticeable waits for writes. A list that may be capped shows none."""
+    if not observations.series(table, name).has_polls or caps.full_from(table, name) is not None:
+        return []
+    spans = ((gap.since, gap.last.asked_at) for gap in delivery.gaps(table, name))
+    return [(since, until) for since, until in spans if until - since >= DELIVERY_GAP_MIN_NS]
 
 
 def _error_rate(table: Table, application: TestedApplication) -> float:

@@ -29,6 +29,7 @@ LATE_LOG_NS = 60_000_000_000
 """How much later an application may still log something about a write, for example after a timeout."""
 
 _LISTED_AS = {
+    "application-stalled": "still lacks the write {}",
     "lost-write": "lacks the write {}",
     "application-duplicate-write": "has the write {} more than once",
     "application-refused-write-applied": "has the write {}",
@@ -36,19 +37,20 @@ _LISTED_AS = {
 
 
 def about(evidence: RunEvidence, finding: ViolationRecord) -> Iterator[RunEvent]:
-    """Yields the events of an application's outage, or what it logged about the first write that a finding cites."""
+    """Yields the events of an application's outage, or what its list and logs say about a finding's first write."""
     run = evidence.timeline.run
     if run is None or finding.service not in applications_of(run):
         return
     yield from _outage(evidence, finding)
+    write = next((op for op in evidence.proof(finding) if op.f == APPLICATION_WRITE), None)
+    if write is None:
+        return
+    yield from _listing(evidence, finding, write)
     if finding.since is None:
-        for write in [op for op in evidence.proof(finding) if op.f == APPLICATION_WRITE][:1]:
-            for host in dict.fromkeys([applications_of(run)[finding.service].host, *possible_workers_of(run)]):
-                name = finding.service
-                if host != applications_of(run)[name].host:
-                    name = run.services[host].name or host
-                yield from islice(_mentions(evidence, host, name, write), 2)
-            yield from _listing(evidence, finding, write)
+        names = {host: run.services[host].name or host for host in possible_workers_of(run)}
+        names[applications_of(run)[finding.service].host] = finding.service
+        for host, name in names.items():
+            yield from islice(_mentions(evidence, host, name, write), 2)
 
 
 def _listing(evidence: RunEvidence, finding: ViolationRecord, write: Op) -> Iterator[RunEvent]:

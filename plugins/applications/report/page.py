@@ -26,6 +26,7 @@ from onethrone.plugins.applications.report.section import (
     OutageRow,
     application_views,
 )
+from onethrone.plugins.applications.report.worker_rows import waiting_writes
 
 _LEGEND = {
     "cluster-down": "application and cluster down",
@@ -72,7 +73,10 @@ class ApplicationsPage(PageExtension):
         return TimelineLayer(
             script=PageFile(__name__, "static/applications.js"),
             style=PageFile(__name__, "static/applications.css"),
-            data={"applications": self._lanes.data(self.verdict, run.timeline.now)},
+            data={
+                "applications": self._lanes.data(self.verdict, run.timeline.now),
+                "waitingWrites": waiting_writes(run.table, summaries_of(self.verdict)) if run.table else [],
+            },
             legend=_LEGEND,
             host_roles=roles,
         )

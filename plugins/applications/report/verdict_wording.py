@@ -39,7 +39,7 @@ _EXPLANATIONS = {
         "Let the run finish, or lower max_delay_s if your writes are never that late.",
     ),
 }
-_WAYS_TO_FAIL = {"lost-write": 'add rules_out = ["lost-writes"] to the application file'}
+_WAYS_TO_FAIL = {"lost-write": 'add rules_out = ["lost-write"] to the application file'}
 """`--fail-on` would also fail a run in which only Onethrone's own clients lost writes."""
 
 
@@ -88,7 +88,7 @@ def _tested_workers(verdict: Verdict) -> Iterator[str]:
     """Yields a phrase that names the workers that a client fault hit, if any."""
     part = verdict.parts.get(ApplicationVerdict)
     if part and (names := [visible(name) for name in part.workers if name not in part.untested_services]):
-        yield f"client faults on the {'worker' if len(names) == 1 else 'workers'} {join_with_and(names)}"
+        yield f"client faults aimed at {join_with_and(names)}"
 
 
 def _untested_services(verdict: Verdict) -> Iterator[tuple[int, str]]:

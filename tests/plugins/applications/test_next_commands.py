@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from onethrone.checker.model.levels import NO_POLICY
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.plan import warning_policy
@@ -14,9 +16,11 @@ from onethrone.harness.runs.series.record import RunRecord
 from onethrone.plugins.applications.campaign_counting import totals_of
 from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
 from onethrone.plugins.applications.checker.downtime_text import describe_shares
+from tests.harness.report.pages import drawn_labels
 from tests.plugins.applications.checker.test_list_series import polled, without
 from tests.plugins.applications.checker.test_workers import checked, stack
 from tests.plugins.applications.test_report import rows_of
+from tests.support.browser import Open
 
 ROLLED_BACK = [17, 18, 19]
 
@@ -35,7 +39,7 @@ def test_a_mixed_loss_is_told_as_the_applications_own(tmp_path: Path) -> None:
     rows = rows_of(tmp_path, losing(tmp_path, [5]))
     assert "FAILED: api lost 1 of 69 acknowledged writes, and the cluster lost 3 more" in rows
     assert "✗ lost writes 1 of 69 limit 0 by the application, 3 more by the cluster" in rows
-    assert rows[0].startswith("The final list of api is missing 1 of 69 acknowledged writes: 5. ")
+    assert rows[0].startswith("api itself lost 1 of 69 acknowledged writes: 5. ")
     assert rows[2:5] == ["5.600 s api acknowledges the write 5.", "6.850 s The list of api lacks the write 5.", ""]
 
 
@@ -68,7 +72,7 @@ def test_the_application_is_not_said_to_need_more_time_than_the_table_counts() -
 
 
 def test_the_tested_workers_are_named(tmp_path: Path) -> None:
-    assert "client faults on the worker mailer" in conclusion(tmp_path, checked(stack("mailer"), tmp_path))
+    assert "client faults aimed at mailer" in conclusion(tmp_path, checked(stack("mailer"), tmp_path))
 
 
 def test_a_campaign_does_not_claim_to_have_counted_duplicates() -> None:
@@ -79,3 +83,11 @@ def test_a_campaign_does_not_claim_to_have_counted_duplicates() -> None:
 def test_a_run_can_fail_on_a_violation_that_an_application_makes_a_warning() -> None:
     policy = warning_policy.overridden(NO_POLICY, {"fail_on": "two-promotions"})
     assert policy.level_of_warning("two-promotions") == "failure"
+
+
+@pytest.mark.browser
+def test_a_workers_row_shows_when_writes_did_not_arrive(open_report: Open, tmp_path: Path) -> None:
+    builder = polled(without(range(20, 70), until=65))
+    builder.add("controller", "info", "connected", {"host": "worker", "to": "n1"}, at=1)
+    page = open_report(tmp_path, builder.check(tmp_path))
+    assert "no write to api arrives for 44.2 s" in drawn_labels(page, "0")

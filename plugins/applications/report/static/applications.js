@@ -3,7 +3,7 @@
    outages    a bar that is gray while the cluster is down too, and the marks for lost and duplicated writes
    requests   a bar for each bin of requests, at the time they were sent, as high as the slowest one took
    hanging    a line while a request is waiting for an answer that takes a second or more */
-import { GAP, ctx, drawLabel, size, widthOf } from './canvas.js';
+import { BAR, GAP, ctx, drawLabel, size, widthOf } from './canvas.js';
 import { card, spanRows } from './cards.js';
 import { colors } from './colors.js';
 import { lastAtMost, sum } from './columns.js';
@@ -125,6 +125,15 @@ const drawApplications = () => {
   }
 };
 
+/* Draws, on a worker's own lane, when acknowledged writes did not arrive. The top of the bar still shows its state. */
+const drawWaitingWrites = (lane) => {
+  for (const { a, b, hosts, label } of run.waitingWrites) {
+    if (!hosts.includes(lane.host.name)) continue;
+    const [x, width] = fillPeriod(a, b, lane.y + 5, BAR - 5, colors.e3);
+    drawLabel([label, 'writes wait'], x + 4, lane.y + (BAR + 5) / 2, width - 8, colors.sheet, true);
+  }
+};
+
 /* Draws the lanes' names, with `drawName` from timeline.js, and the ends of their latency axes. */
 const drawApplicationsGutter = (drawName) => {
   for (const lane of applicationLanes()) {
@@ -205,6 +214,7 @@ addLayer({
     }
   },
   layout: layoutApplications,
+  drawLane: drawWaitingWrites,
   draw: drawApplications,
   drawGutter: drawApplicationsGutter,
   hitAt: applicationAt,
