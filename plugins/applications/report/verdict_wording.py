@@ -59,7 +59,8 @@ def wording(verdict: Verdict) -> VerdictWording:
 
 def _missing_row(verdict: Verdict) -> TerminalRow:
     """Describes the writes that may be lost. The row "Reason" has only the first reason, such as an interruption."""
-    lines = [visible(reason.message) for reason in verdict.inconclusive[1:] if reason.code == "writes-pending"]
+    reasons = (reason for reason in verdict.inconclusive[1:] if reason.code == "writes-pending")
+    lines = [visible(reason.message.removeprefix(f"{reason.guarantee}: ")) for reason in reasons]
     return TerminalRow("Missing", lines, before="Reason")
 
 

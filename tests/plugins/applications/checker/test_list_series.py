@@ -181,7 +181,7 @@ def ending(builder: PrimaryHistoryBuilder, folder: Path) -> str:
 def test_a_run_that_is_interrupted_just_after_a_loss_counts_the_missing_writes(tmp_path: Path) -> None:
     text = ending(polled(without([59, 60]), ends=False), tmp_path)
     assert "lost writes 2 missing" in text
-    assert "api has probably lost 2 acknowledged writes" in text
+    assert "Missing api has probably lost 2 acknowledged writes" in text
 
 
 @pytest.mark.parametrize(
