@@ -72,7 +72,7 @@ class LimitTable:
         # The other rows have the whole lengths of outages, so say how this figure differs.
         if worst := max(own.outages, key=lambda outage: outage.counted_ns, default=None):
             note = f"with a {self.run.words.leader} within reach"
-            if length(worst) != measured:
+            if measured not in (NO_OUTAGE, length(worst)):
                 note += f", in an outage of {length(worst)}"
         if status == "passed" and seconds(own.downtime_ns) > self._entry.max_downtime_s:
             note = "the faults explain part of it; `check -v` has the sum"

@@ -53,14 +53,18 @@ def test_writes_that_stop_arriving_fail_the_run_even_with_only_a_final_list(path
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("path", "name"), [(ON_ETCD, "graphql"), (SWALLOWED, "swallow")])
-def test_a_loss_has_one_count_and_its_first_and_last_time(path: Path, name: str) -> None:
+@pytest.mark.parametrize(("path", "name", "unproven"), [(ON_ETCD, "graphql", 3), (SWALLOWED, "swallow", 0)])
+def test_a_loss_has_one_count_and_its_first_and_last_time(path: Path, name: str, unproven: int) -> None:
     *writes, final = (op for op in read(path) if op.via == name and op.type == "ok")
     listed = {value for first, last in final.value["values"] for value in range(first, last + 1)}
     lost = [op for op in writes if op.value not in listed]
     verdict = check(path, policy=WarningPolicy())
     (finding,) = (one for one in verdict.findings if (one.service, one.code) == (name, "lost-write"))
-    assert f"from {lost[0].time / 1e9:.1f} s to {lost[-1].time / 1e9:.1f} s" in finding.message
+    assert finding.numbers["lost"] == len(lost)
+    # The text is about the application's own losses.
+    own, first = len(lost) - unproven, next(op for op in lost if op.value == finding.numbers["first"])
+    assert lost.index(first) <= unproven
+    assert f"from {first.time / 1e9:.1f} s to {lost[-1].time / 1e9:.1f} s" in finding.message
     text = " ".join(f"{conclusion(path, verdict)} {finding.message}".split())
-    assert set(re.findall(rf"(\d+) of {len(writes)} acknowledged", text)) == {str(len(lost))}
-    assert re.findall(rf"lost writes (\d+) of {len(writes)}", text) == [str(len(lost))]
+    assert set(re.findall(rf"(\d+) of {len(writes)} acknowledged", text)) == {str(own)}
+    assert re.findall(rf"lost writes (\d+) of {len(writes)}", text) == [str(own)]
