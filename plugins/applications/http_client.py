@@ -102,7 +102,7 @@ class HttpClient:
     def send(self, value: int | None) -> str | None:
         """Sends the `write` request for `value`, or the `read` request if it is None. Raises `ClientError`.
 
-        Returns the start of the response if it has an unusual shape, and no `success` says what that means.
+        Returns the start of the response if it has an unusual shape. With `success`, it must also report an error.
         """
         requests = self.requests
         if value is None:
@@ -120,16 +120,16 @@ class HttpClient:
             self._ids[value] = record_id
         if self._is_learning:
             self._write_shapes.add(response.shape())
-        if requests.success or response.shape() in self._write_shapes:
+        if response.shape() in self._write_shapes or (requests.success and not response.reports_error):
             return None
         return response.describe() if len(self._write_shapes) <= SHAPES_MAX or response.reports_error else None
 
     def _check_success(self, response: HttpResponse) -> None:
         response.check_status()
-        if not self.requests.success:
-            if response.has_graphql_errors:
-                raise response.unclear("has `errors`")
-        elif not response.satisfies(self.requests.success):
+        # `success` only adds a condition, because one such as `!(data.userErrors)` also holds if there is no data.
+        if response.has_graphql_errors:
+            raise response.unclear("has `errors`")
+        if self.requests.success and not response.satisfies(self.requests.success):
             raise response.unclear("does not satisfy `success`")
 
     def list_values(self, timeout_s: float, *, is_final: bool = False) -> list[int]:

@@ -60,7 +60,8 @@ EVIDENCE: Final = {
 
 def check(table: Table) -> Result:
     """Compares the writes that each application acknowledged or refused with its final list."""
-    findings, reasons, stats = Findings(table, GUARANTEE.name), [], {"acknowledged": 0}
+    findings, stats = Findings(table, GUARANTEE.name), {"acknowledged": 0}
+    reasons: list[Reason] = []
     for name, entry in applications_of(table.run).items():
         if not entry.lists:
             continue

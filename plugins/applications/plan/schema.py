@@ -47,7 +47,7 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
     body: str = ""
     """The body of the `write` or `read` request."""
     success: str = ""
-    """A JMESPath expression that is true of a successful response to `write` or `read`. Default: no GraphQL errors."""
+    """A JMESPath expression that a response to `write` or `read` must satisfy, besides having no GraphQL errors."""
     list: str = ""
     """The request that lists all values. The URL or the body may contain `{cursor}`, `{page}` or `{offset}`."""
     list_body: str = ""

@@ -98,7 +98,10 @@ def api(monkeypatch: pytest.MonkeyPatch) -> Iterator[Api]:
         server.shutdown()
 
 
-@pytest.mark.parametrize(("success", "body"), [("", ERRORS), ("ok", {"ok": False}), ("length(order)", "busy")])
+@pytest.mark.parametrize(
+    ("success", "body"),
+    [("", ERRORS), ("!(data.userErrors)", ERRORS), ("ok", {"ok": False}), ("length(order)", "busy")],
+)
 def test_an_unsuccessful_200_has_an_unknown_outcome(api: Api, success: str, body: object) -> None:
     client = api.checked(success=success)
     api.forced = 200, body
@@ -106,12 +109,19 @@ def test_an_unsuccessful_200_has_an_unknown_outcome(api: Api, success: str, body
         client.send(FIRST)
 
 
-@pytest.mark.parametrize("body", [{"ok": False}, {"ok": True, "order": None}, "try again"])
+@pytest.mark.parametrize("body", [{"ok": True, "order": None}, "try again"])
 def test_an_acknowledgement_of_a_new_shape_is_noted_unless_success_is_defined(api: Api, body: object) -> None:
     client, defined = api.checked(), api.checked(success="@")
     assert client.send(FIRST + 500) is None
     api.forced = 200, body
     assert (client.send(FIRST), defined.send(FIRST)) == (f"HTTP 200 {json.dumps(body)}", None)
+
+
+@pytest.mark.parametrize("success", ["", "!problems"])
+def test_a_plain_error_is_noted_even_if_success_overlooks_it(api: Api, success: str) -> None:
+    client = api.checked(success=success)
+    api.forced = 200, {"ok": False}
+    assert client.send(FIRST) == 'HTTP 200 {"ok": false}'
 
 
 def test_an_error_is_never_an_empty_list(api: Api) -> None:
