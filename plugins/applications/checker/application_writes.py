@@ -237,7 +237,7 @@ def _describe_lives(finding: ViolationRecord) -> Iterator[str]:
     if count := int(numbers.get("never_listed", 0)):
         yield f"{plural(count, 'write was', 'writes were')} never listed"
     if count := int(numbers.get("pending", 0)):
-        yield f"{plural(count, 'more write is', 'more writes are')} missing, but may only be late"
+        yield f"{plural(count, 'more write is', 'more writes are')} missing, but not for long enough to count"
 
 
 def _why_cause_matters(table: Table, findings: Findings, account: Account) -> Iterator[Reason]:
@@ -267,7 +267,7 @@ def _advice(table: Table, account: Account) -> str:
         "before the job is done"
     )
     if applications_of(table.run)[name].kind == "http":
-        advice += ". If a response with a 2xx status can report an error, set `success`"
+        advice += ". If a response with a 2xx status can report an error, check the key success"
     if lists.has_polls:
         advice += f". If the writes may only be late, raise {_delay_limit(table, name)}"
     if APPLICATION not in causes and own.is_verified and not client_writes.missing(table):
@@ -299,7 +299,7 @@ def _check_duplicates(table: Table, findings: Findings, name: str, listed: ListO
         return
     text = f"has {plural(len(writes), 'value')} more than once, although Onethrone sent each only once"
     finding = _new_finding(table, findings, DUPLICATE_WRITE, name, listed, writes, text)
-    finding.advice = "A write may have been committed although its reply was lost. Retry only idempotent writes"
+    finding.advice = "Make the write idempotent: a retry or a redelivered job can repeat one that was committed"
     is_ruled_out = "duplicate-write" in applications_of(table.run)[name].rules_out
     findings.append(finding, ["presence"], is_tolerated=not is_ruled_out)
 

@@ -102,7 +102,7 @@ class LimitTable:
             measured = f"{own.pending:,} missing"
             notes.append("lost, unless they were only late")
         elif own.pending:
-            notes.append(f"{own.pending:,} {'more ' if counts else ''}had not arrived yet")
+            notes.append(f"{own.pending:,} {'more ' if counts else ''}missing too briefly to count")
         if own.lost is not None and (own.lost or own.never_arrived or status != "inconclusive"):
             measured = f"{counted:,} of {own.succeeded:,}"
         return LimitResult(own.name, name, status, measured, limit, ", ".join(notes))
