@@ -195,7 +195,7 @@ def _check_losses(table: Table, findings: Findings, account: Account, listed: Li
     finding.spans = _spans([Attempt(write.request, write.answer) for write in lost])
     finding.numbers |= {f"lost_by_{cause}": count for cause, count in lost_by.items()}
     finding.numbers |= _life_numbers(table, name, shown)
-    finding.message += "".join(f". {text}" for text in (*_describe_lives(finding), _describe_causes(finding)))
+    finding.message += "".join(f". {text}" for text in (_describe_causes(finding), *_describe_lives(finding)))
     # The message is about the writes shown, but options and totals apply to all of them.
     finding.numbers["lost"], finding.causes = len(lost), sorted({write.cause for write in lost})
     findings.append(finding, ["presence"], is_tolerated=not application_ledger.exceeds_limit(table, name, lost))
@@ -267,7 +267,7 @@ def _advice(table: Table, account: Account) -> str:
         "before the job is done"
     )
     if applications_of(table.run)[name].kind == "http":
-        advice += ". If a response with a 2xx status can report an error, check the key success"
+        advice += ". If a response with a 2xx status can report an error, set or correct `success`"
     if lists.has_polls:
         advice += f". If the writes may only be late, raise {_delay_limit(table, name)}"
     if APPLICATION not in causes and own.is_verified and not client_writes.missing(table):

@@ -16,7 +16,7 @@ from onethrone.harness.report.build import build
 from onethrone.harness.report.conclusion import conclusion
 from onethrone.harness.report.outputs.junit import run_junit
 from tests.checker.primary_builder import DEADLINES, PrimaryHistoryBuilder
-from tests.plugins.applications.test_report import failover, rows_of
+from tests.plugins.applications.reports import failover, rows_of
 
 ENFORCED = {"unjudged": ["epochs", "evidence"]}
 

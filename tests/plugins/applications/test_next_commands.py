@@ -17,9 +17,9 @@ from onethrone.plugins.applications.campaign_counting import totals_of
 from onethrone.plugins.applications.checker.downtime import ApplicationOutage, ApplicationSummary
 from onethrone.plugins.applications.checker.downtime_text import describe_shares
 from tests.harness.report.pages import drawn_labels
-from tests.plugins.applications.checker.test_list_series import polled, without
-from tests.plugins.applications.checker.test_workers import checked, stack
-from tests.plugins.applications.test_report import rows_of
+from tests.plugins.applications.checker.polled_histories import polled, without
+from tests.plugins.applications.checker.worker_histories import checked, stack
+from tests.plugins.applications.reports import rows_of
 from tests.support.browser import Open
 
 ROLLED_BACK = [17, 18, 19]

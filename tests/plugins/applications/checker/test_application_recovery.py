@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from onethrone.checker.live.certain_failures import certain_failures
-from onethrone.checker.live.watch import ConvergenceWatch
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.report.explanation import explanation_of
 from onethrone.plugins.applications.checker.downtime_text import describe_downtime
@@ -18,6 +17,7 @@ from onethrone.plugins.applications.checker.requests import FIRST_PROCESS, NOT_S
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from tests.checker.history_builder import delay_ok, partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
+from tests.plugins.applications.checker.waits import waits_end_s
 
 FAULT_S, PROMOTED_S, NEVER = 30, 34, 9999
 """An application that is down from `FAULT_S` on has until 94 s."""
@@ -363,22 +363,6 @@ def test_a_time_without_requests_is_never_proven_downtime(
 
 
 # ---- the waits ----
-
-
-def waits_end_s(builder: PrimaryHistoryBuilder, *begin_s: float) -> list[float]:
-    """Returns when the waits that begin at these times end."""
-    watch, arrivals = ConvergenceWatch(detect_s=1), sorted(builder.entries, key=lambda entry: entry[:2], reverse=True)
-    ends_s = []
-    for since_s in begin_s:
-        now_s = since_s
-        while True:
-            while arrivals and arrivals[-1][0] <= now_s:
-                watch.feed([arrivals.pop()[2]])
-            if watch.outcome(round(now_s * 1e9)):
-                break
-            now_s += 1
-        ends_s.append(now_s)
-    return ends_s
 
 
 @pytest.mark.parametrize(

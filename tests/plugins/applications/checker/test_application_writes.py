@@ -10,7 +10,6 @@ import pytest
 
 from onethrone.checker.history import HistoryError
 from onethrone.checker.model.levels import WarningPolicy
-from onethrone.checker.model.results import Result
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.runs.series import goals
 from onethrone.harness.runs.series.record import outcome_of
@@ -18,6 +17,7 @@ from onethrone.harness.workloads.operations import ranges
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
+from tests.plugins.applications.checker.write_results import result_of
 
 SECONDS = range(1, 60)
 OUTAGE = range(20, 25)
@@ -53,10 +53,6 @@ def failover(
         builder.add(2_000_000, "ok", "app-list", {"values": ranges(listed), "repeats": [*repeats]}, at=61.6, via="api")
     kept = ranges({*range(1, 62)}.difference(OUTAGE, cluster_loses))
     return builder.finish(n1=kept, n2=kept)
-
-
-def result_of(verdict: Verdict) -> Result:
-    return next(result for result in verdict.results if result.name == "application-writes")
 
 
 def levels(verdict: Verdict) -> dict[str, str]:

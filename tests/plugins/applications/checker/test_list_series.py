@@ -2,71 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from onethrone.checker.loading import load
 from onethrone.harness.report.conclusion import conclusion
-from onethrone.harness.workloads.operations import ranges
 from onethrone.plugins.applications.checker import ledger
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
 from tests.checker.history_builder import partition
 from tests.checker.primary_builder import PrimaryHistoryBuilder
-from tests.plugins.applications.checker.test_application_recovery import waits_end_s
-from tests.plugins.applications.checker.test_application_writes import result_of
-
-Lists = Callable[[int], list[int]]
-"""Returns the list at the end of a second. The application acknowledges the number of each second."""
-
-
-def without(values: Collection[int], since: int = 0, until: int = 99) -> Lists:
-    return lambda now: [value for value in range(1, now + 1) if not (value in values and since <= now < until)]
-
-
-def polled(
-    lists: Lists,
-    cluster_loses: Collection[int] = (),
-    ends: bool = True,
-    looks_up: bool = False,
-    older: int = 0,
-    **entry: Any,
-) -> PrimaryHistoryBuilder:
-    """n1 is killed at 20 s, n2 replaces it at 24 s, and the traffic ends at 70 s. The list also has `older` rows."""
-    services = {
-        name: {"sid": sid, "role": "service", "name": name, "used_by": users.split()}
-        for sid, name, users in [(20, "api", ""), (21, "worker", ""), (22, "queue", "api worker")]
-    }
-    application = {"kind": "http", "host": "api", "lists": True, "timeout_s": 10, "max_delay_s": 20} | entry
-    run = {"ensemble": services, "applications": {"api": application}, "other_clients": ["worker"]}
-    builder = PrimaryHistoryBuilder(run=run)
-    builder.writes("n1", 1, 1, 20)
-    builder.kill("n1", 20, 30)
-    builder.promote("n2", 24)
-    builder.writes("n2", 25, 25, 72)
-    builder.streams("n1", "n2", 31)
-
-    def add_list(second: int, at: float, is_final: bool) -> None:
-        listed = lists(second)
-        repeats = sorted({value for value in listed if listed.count(value) > 1})
-        value = {"values": ranges(listed), "repeats": repeats, "is_final": is_final, "size": len(listed) + older}
-        if looks_up:
-            asked = range(1 if is_final else max(1, second - 8), second + 1)
-            value |= {"asked": ranges(asked), "values": ranges(set(listed).intersection(asked))}
-        builder.add(2_000_001, "invoke", "app-list", at=at, via="api")
-        builder.add(2_000_001, "ok", "app-list", value, at=at + 0.05, via="api")
-
-    for second in range(1, 70):
-        builder.add(2_000_000, "invoke", "app-write", second, at=second + 0.5, via="api")
-        builder.add(2_000_000, "ok", "app-write", second, at=second + 0.6, via="api")
-        add_list(second, second + 0.8, is_final=False)
-    if not ends:
-        return builder
-    add_list(69, 71.5, is_final=True)
-    kept = ranges({*range(1, 20), *range(25, 72)}.difference(cluster_loses))
-    return builder.finish(70, n1=kept, n2=kept)
+from tests.plugins.applications.checker.polled_histories import Lists, polled, without
+from tests.plugins.applications.checker.waits import waits_end_s
+from tests.plugins.applications.checker.write_results import result_of
 
 
 def outcome(builder: PrimaryHistoryBuilder, folder: Path) -> list[str]:
