@@ -322,8 +322,9 @@ class SystemFile(msgspec.Struct, frozen=True):
     after_start: str = ""
     """Runs after `init` and after every restart. The server counts as started only once it has succeeded."""
     step_down: str = ""
-    step_down_loses_writes: bool = False
     """Asks the server on this host to give up its leadership."""
+    step_down_loses_writes: bool = False
+    """Whether `step_down` loses writes by design. If so, random schedules leave it out by default."""
     data_dir: str = ""
     """The data directory, relative to the working directory. Disk faults are injected there."""
     log_files: Texts = ()

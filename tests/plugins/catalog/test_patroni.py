@@ -173,6 +173,12 @@ def test_only_a_line_about_a_setting_is_a_refused_promotion(message: str, settin
     assert [report.setting for report in reports if isinstance(report, PromotionRefused)] == settings
 
 
+def client_script(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
+    for module in ("psycopg2", "yaml"):  # only a host has them
+        monkeypatch.setitem(sys.modules, module, Mock())
+    return runpy.run_path(str(ROOT / "plugins/catalog/patroni/patroni_client.py"))
+
+
 @pytest.mark.parametrize(
     ("n2", "n3", "expected"),
     [
@@ -186,9 +192,15 @@ def test_only_a_line_about_a_setting_is_a_refused_promotion(message: str, settin
 def test_a_switchover_names_an_eligible_candidate(
     n2: dict[str, Any], n3: dict[str, Any], expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("psycopg2", "yaml"):  # only a host has them
-        monkeypatch.setitem(sys.modules, module, Mock())
-    script = runpy.run_path(str(ROOT / "plugins/catalog/patroni/patroni_client.py"))
+    script = client_script(monkeypatch)
     replica = {"role": "replica", "lag": 0}
     members = [{"name": "n1", "role": "leader"}, {"name": "n2", **replica, **n2}, {"name": "n3", **replica, **n3}]
     assert [member["name"] for member in script["candidates"](members, "n1")] == expected
+
+
+def test_a_slow_switchover_counts_as_accepted_on_python_3_9(monkeypatch: pytest.MonkeyPatch) -> None:
+    request_switchover = client_script(monkeypatch)["request_switchover"]
+    timeout = type("timeout", (OSError,), {})  # it is a TimeoutError only since 3.10
+    monkeypatch.setattr("socket.timeout", timeout)
+    monkeypatch.setitem(request_switchover.__globals__, "rest_api", Mock(side_effect=timeout))
+    assert request_switchover("n1", [{"name": "n2", "role": "replica"}]) == "accepted: switching over to n2"

@@ -429,6 +429,13 @@ def test_the_run_watches_late_errors_until_it_knows_whether_they_last(case: str,
     assert expected == PASSED or "closed" in str(explanation_of(ended.ops, verdict))
 
 
+def test_errors_that_take_over_a_minute_to_die_down_do_not_last(tmp_path: Path) -> None:
+    def behavior(time: float) -> Answer:
+        return ("closed", 0.01) if time in (*range(44, 87, 6), 108) else OK
+
+    assert summary(checked(failover(healed_s=40, end_s=180), behavior, tmp_path, 180)) == PASSED
+
+
 @pytest.mark.parametrize(("end_s", "is_starved"), [(80, False), (120, True)])
 def test_late_errors_prove_nothing_in_a_short_or_starved_run(end_s: int, is_starved: bool, tmp_path: Path) -> None:
     builder = failover(healed_s=40, end_s=end_s)

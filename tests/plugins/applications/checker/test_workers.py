@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.checker.loading import load
+from onethrone.plugins.applications.checker.workers import workers_of
 from onethrone.plugins.applications.report.verdict_wording import wording
 from tests.plugins.applications.checker.worker_histories import checked, stack
 
@@ -27,3 +29,10 @@ def test_only_a_worker_that_exits_after_a_fault_fails_the_application(
 def test_a_worker_that_no_fault_hit_is_named(target: str, exited: str, untested: list[str], tmp_path: Path) -> None:
     verdict = checked(stack(target), tmp_path, exited, 2)
     assert [phrase.partition(" (")[0] for _, phrase in wording(verdict).untested] == untested
+
+
+@pytest.mark.parametrize(("target", "workers"), [("mailer", ["mailer"]), ("api", [])])
+def test_a_service_that_exits_with_0_is_a_job_unless_a_fault_found_it_running(target: str, workers: list[str]) -> None:
+    builder = stack(target)
+    builder.end(15, services={"mailer": {"host": "mailer", "completed": True}})
+    assert workers_of(load(builder.ops)) == workers
