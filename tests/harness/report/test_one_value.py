@@ -160,15 +160,21 @@ def stated(text: str, *patterns: str) -> set[Any]:
     return {value for pattern in patterns for value in re.findall(pattern, text)}
 
 
-def check_writes(run: Planted, text: str) -> None:
+def check_writes(run: Planted, text: str, own_losses: dict[str, int]) -> None:
+    """`own_losses` has how many writes each application lost itself. Its result leads with that count."""
     counts = {writer: (str(lost), str(acknowledged)) for writer, (lost, acknowledged) in run.counts().items()}
     shares = stated(text, r"(\d+) of (\d+) acknowledged", r"writes[\w' ]* lost(?: \(accepted\))? ?(\d+) of (\d+)")
     shares |= stated(text, r"lost writes ?(\d+) of (\d+)")
-    assert shares <= set(counts.values())
+    own = {writer: (str(count), counts[writer][1]) for writer, count in own_losses.items() if count}
+    allowed = {*counts.values(), *own.values()}
+    assert shares <= allowed
+    for writer in own:
+        if others := run.counts()[writer][0] - own_losses[writer]:
+            assert re.search(rf"\b{others} more|\d+ more [a-z ]+, \d+ more", text), "the other losses are left out"
     lost = stated(text, r"(\d+) acknowledged writes? lost,", r"missing (\d+) (?:\w+ )?(?:write|value)")
     # With applications, only the details count the writes of Onethrone's own clients.
-    tested = {counts[writer][0] for writer in run.lost_by_application or [OWN]} - {"0"}
-    assert tested <= (lost | {share[0] for share in shares}) - {"0"} <= {pair[0] for pair in counts.values()}
+    tested = {(counts | own)[writer][0] for writer in run.lost_by_application or [OWN]} - {"0"}
+    assert tested <= (lost | {share[0] for share in shares}) - {"0"} <= {pair[0] for pair in allowed}
     assert stated(text, r", (\d+) writes\b", r"none of (\d+) acknowledged") <= {counts[OWN][1]}
     if counts[OWN][0] != "0":
         assert not stated(text, "none lost", "lost none", r"none of \d+ acknowledged")
@@ -188,6 +194,7 @@ def test_one_quantity_has_one_value_in_every_output(run: Planted, tmp_path_facto
     assert {one["writer"]: (one["lost"], one["acknowledged"]) for one in saved["writes"]} == run.counts()
     assert saved["longest"]["leaderless_s"] == pytest.approx(max(run.outages_s), abs=0.1)
     assert sum(saved["counts"]["faults_verified"].values()) == faults
+    own_losses = {one["writer"]: one.get("lost_by", {}).get("application", 0) for one in saved["writes"]}
     wordings = [
         (faults, [r"(\d+) (?:verified )?faults?\b"]),
         (saved["failovers"], [r"(?:in |, |\()(\d+) failovers?\b(?! that worked)", r"failovers? tested ?(\d+)"]),
@@ -207,7 +214,7 @@ def test_one_quantity_has_one_value_in_every_output(run: Planted, tmp_path_facto
         ),
     ]
     for name, text in outputs.items():
-        check_writes(run, text)
+        check_writes(run, text, own_losses)
         for value, patterns in wordings:
             assert stated(text, *patterns) <= {str(value)}, name
     # The report states everything, so this notices a change of wording that the patterns do not know.
