@@ -27,7 +27,7 @@ _EXPLANATIONS = {
     ),
     "unclear-response": (
         "Some writes are missing, but their responses may have been errors with a 2xx status.",
-        'Set `success` in the application file, as in success = "ok". If every 2xx is a success: success = "`true`".',
+        'Set or correct `success` in the application file, as in success = "ok".',
     ),
     "incomplete-list": (
         "The application listed only some of its values, so lost writes were not counted.",
