@@ -178,12 +178,18 @@ class ApplicationTraffic:
         """Starts a request in each period until the traffic stops, unless too many requests are in flight."""
         turns, stop = Turns(), self._stop
         while not stop.wait(turns.take(self._period_s)):
-            with self._changed:
-                self._changed.wait_for(lambda: stop.is_set() or self._in_flight < self._client.in_flight_max)
-            if not stop.is_set():
-                self._poll_if_due()
-            if not stop.is_set():
+            if self._await_capacity(stop):
                 self._send_in_background()
+            # A program handles one request at a time. If the poll came first, it would meet a new fault instead of
+            # the write, and hide a bug in how writes are retried.
+            if self._await_capacity(stop):
+                self._poll_if_due()
+
+    def _await_capacity(self, stop: threading.Event) -> bool:
+        """Waits until the application can take another request. Returns False if the traffic stops first."""
+        with self._changed:
+            self._changed.wait_for(lambda: stop.is_set() or self._in_flight < self._client.in_flight_max)
+        return not stop.is_set()
 
     def _poll_if_due(self) -> None:
         """Starts to read the list in a new thread, if it is time for that."""
