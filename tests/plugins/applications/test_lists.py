@@ -107,4 +107,4 @@ def test_a_poll_looks_up_a_limited_number_of_values_including_the_newest() -> No
     wait_until(lambda: "ok app-list" in program.steps())
     program.traffic.stop()
     asked = program.ops[program.steps().index("ok app-list")][2]["asked"]
-    assert (asked[0], asked[-1]) == ([1, lists.LOOKUPS_PER_POLL], [200, 200])
+    assert (asked[0], asked[-1]) == ([1, lists.LOOKUPS_PER_POLL], [201, 201])  # one more write precedes the poll
