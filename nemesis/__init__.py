@@ -5,6 +5,7 @@ targets, target_lists, grudges         which hosts and links it hits
 limits, membership_validation          which faults are forbidden or impossible
 schedule, schedule_cursor, scheduler   when faults start and stop
 script, scenario, scenarios, pairs     the sequences of faults that expose bugs
+sweep                                  every single fault, and a probe for silent damage after it
 dns_rounds, member_rounds              such sequences for DNS faults and membership changes
 generator, templates                   a schedule from a seed
 recording                              a schedule from the faults that a test injected

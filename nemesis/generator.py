@@ -35,7 +35,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.nemesis import pairs, scenarios, templates
+from onethrone.nemesis import pairs, scenarios, sweep, templates
 from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.member_rounds import REMOVE
@@ -242,7 +242,9 @@ def default_primary_limit_s(detect_s: float, primary: Primary) -> float:
 
 
 def scenario_named(name: str) -> Scenario:
-    """Returns the hand-written scenario or the pair of faults with this name. Raises KeyError."""
+    """Returns the hand-written scenario, the probe or the pair of faults with this name. Raises KeyError."""
+    if probe := sweep.probe_named(name):
+        return probe.scenario
     return SCENARIOS[name] if name in SCENARIOS else pairs.PAIRS[name].scenario
 
 

@@ -101,7 +101,10 @@ FAMILIES = {
     "clock": FaultFamily(_variants("clock", variant=JUMP) + _variants("clock", variant=SKEW), 0.5, 0.25),
 }
 LEAVE_SERVER_BEHIND = ("crash", "partition", "pause")
-"""The families after which a server has to catch up. The others matter most while they last."""
+"""The families after which a server has to catch up, so that the timing of a later fault matters.
+
+Only these come first in a pair whose faults do not overlap. The sweep finds the damage that the others leave behind.
+"""
 _ON_LINKS = ("partition", "latency")
 """The families that work on a server which is not running."""
 
@@ -137,11 +140,8 @@ class FaultPair(NamedTuple):
 
     @property
     def _families_weight(self) -> float:
-        """The factor in the pair's priority that comes from its two fault families and their order."""
-        first = FAMILIES[self.first.family].first_weight
-        if self.order == AFTER and self.first.family not in LEAVE_SERVER_BEHIND:
-            first /= 2
-        return first * FAMILIES[self.second.family].second_weight
+        """The factor in the pair's priority that comes from its two fault families."""
+        return FAMILIES[self.first.family].first_weight * FAMILIES[self.second.family].second_weight
 
     @property
     def tests_margins(self) -> bool:
@@ -156,12 +156,14 @@ class FaultPair(NamedTuple):
 
 
 def _is_meaningful(pair: FaultPair) -> bool:
-    """Returns False if the pair repeats another one, or if its second fault could have no effect."""
+    """Returns False if the pair repeats another one or the sweep, or if its second fault could have no effect."""
     first, order, second = pair
     if first.role == COORDINATORS and second.role == SAME:
         return False
+    if order == AFTER:
+        return first.family in LEAVE_SERVER_BEHIND
     hits_same_hosts = second.role == SAME or first.role == second.role == COORDINATORS
-    if order == AFTER or not hits_same_hosts:
+    if not hits_same_hosts:
         return True
     if first.family == "crash":
         return second.family in _ON_LINKS

@@ -178,7 +178,7 @@ def restart_in_election(script: ScenarioScript) -> None:
     rivals = script.start(CRASH, several(script.minority, "follower"))
     script.hit(CRASH, all_but(rivals), BRIEF)
     winner = _isolate_winner(script, trip, 0)
-    voters = script.start(_hard_crash(script), all_but(rivals, winner))
+    voters = script.start(hard_crash(script), all_but(rivals, winner))
     script.stop(rivals)
     script.sleep(script.rng.uniform(BRIEF, 0.4))  # a head start, so that a rival times out first
     script.stop(voters)
@@ -196,7 +196,7 @@ def stale_voter(script: ScenarioScript) -> None:
     load = script.maybe(LOAD, "leader", writers=2)
     script.sleep(0.5)
     gone = script.start(CRASH, _leader_and(script.minority - 1, f"follower except {stale}"))
-    others = script.start(_hard_crash(script), all_but(stale, gone))
+    others = script.start(hard_crash(script), all_but(stale, gone))
     script.stop(load, stale)
     script.sleep(script.rng.uniform(BRIEF, 0.5))
     script.stop(others)
@@ -307,7 +307,7 @@ def lagging_leader(script: ScenarioScript) -> None:
     _write(script, "leader", 0.4)
     script.stop(lagging)
     script.converge()
-    _make_leader(script, lagging)
+    make_leader(script, lagging)
 
 
 @scenario(Sign.TAIL, Sign.ABSENTEE_LED)
@@ -319,7 +319,7 @@ def leads_again(script: ScenarioScript) -> None:
     script.sleep(3)  # until the writes have timed out, so that nobody passes them on to the new leader
     script.stop(quiet, old)
     script.converge()
-    _make_leader(script, f"{old}.1")
+    make_leader(script, f"{old}.1")
 
 
 @scenario(Sign.SNAPSHOT)
@@ -336,11 +336,11 @@ def snapshot(script: ScenarioScript) -> None:
     script.sleep(seconds=1 + min(writes / BUSY_WRITES_PER_S, 6 + writes / WRITES_PER_S))
     script.stop(load, behind)
     if script.available(CRASH) and script.rng.random() < 0.5:
-        crash = script.on("snapshot", _hard_crash(script), of=behind, after=script.rng.choice((0, 0.01, 0.1)))
+        crash = script.on("snapshot", hard_crash(script), of=behind, after=script.rng.choice((0, 0.01, 0.1)))
         script.sleep(BRIEF)
         script.stop(crash)
     script.converge()
-    _make_leader(script, behind)
+    make_leader(script, behind)
 
 
 # ---- a primary and its coordinators ----------------------------------------------------------------------------------
@@ -358,7 +358,7 @@ def primary_loses_coordinators(script: ScenarioScript) -> None:
     """The primary is partitioned from the DCS or the Sentinels, but can still reach its replicas and clients."""
     _require_coordinators(script, 1)
     script.start(SILENT_PARTITION, "leader", FROM_STORE)
-    _outlast_failover(script)
+    outlast_failover(script)
 
 
 @scenario(Sign.COORDINATORS_OUT, among=Among.REPLICAS)
@@ -377,7 +377,7 @@ def frozen_agent(script: ScenarioScript) -> None:
     if not (agent := script.context.primary and script.context.primary.agent):
         raise Impossible(needs="an agent, such as Patroni, on each server (`agent` under [replication])")
     script.start(("pause",), "leader", process=agent)
-    _outlast_failover(script)
+    outlast_failover(script)
 
 
 @scenario(Sign.COORDINATOR_LOST, among=Among.REPLICAS)
@@ -395,7 +395,7 @@ def coordinator_beside_primary(script: ScenarioScript) -> None:
     """A partition leaves the primary with a minority of the DCS servers or Sentinels, which still see it as healthy."""
     _require_coordinators(script, 3)
     script.start(SILENT_PARTITION, "leader, minority", "split")
-    _outlast_failover(script)
+    outlast_failover(script)
 
 
 @scenario(Sign.LAGGING_REPLICA, among=Among.REPLICAS)
@@ -448,12 +448,16 @@ def _require_coordinators(script: ScenarioScript, count: int) -> None:
         raise Impossible(needs=f"{count} or more coordinators (DCS servers or Sentinels) on separate hosts")
 
 
-def _outlast_failover(script: ScenarioScript) -> None:
-    """Waits for a failover if one is required, and then gives the clients time to write to both primaries."""
+def outlast_failover(script: ScenarioScript) -> str:
+    """Waits for a failover if one is required, and then gives the clients time to write to both primaries.
+
+    Returns the reference of that burst of writes, or "" if the run has no `load`.
+    """
     script.sleep(DETECTED - GAP)
     script.converge()
-    script.maybe(LOAD, "all", writers=1, writes=30)
+    load = script.maybe(LOAD, "all", writers=1, writes=30)
     script.sleep(GAP)
+    return load
 
 
 # ---- disks and restarts ----------------------------------------------------------------------------------------------
@@ -479,14 +483,14 @@ def power_cut_in_sync(script: ScenarioScript) -> None:
 def crash_in_recovery(script: ScenarioScript) -> None:
     """A server crashes repeatedly while it recovers, and finally the leader crashes too."""
     _require_quick_restarts(script)
-    victim = crash = script.start(_hard_crash(script), script.rng.choice(("leader", "follower")))
+    victim = crash = script.start(hard_crash(script), script.rng.choice(("leader", "follower")))
     script.converge()
     script.maybe(LOAD, "leader", writers=WRITERS, writes=300)
     script.sleep(0.3)
     for target in (victim, victim, "leader"):
         script.stop(crash)
         script.sleep(seconds=log_uniform(script.rng, 30, 500 * script.context.settle_s) / 1000)
-        crash = script.start(_hard_crash(script), target)
+        crash = script.start(hard_crash(script), target)
         script.sleep(BRIEF)
     script.converge()
 
@@ -590,7 +594,7 @@ def _require_quick_restarts(script: ScenarioScript) -> None:
             raise Impossible(needs=environment.quick_restarts_need)
 
 
-def _make_leader(script: ScenarioScript, server: str) -> None:
+def make_leader(script: ScenarioScript, server: str) -> None:
     """Forces `server` to become leader.
 
     This leaves a bare majority in which only that server has the latest writes, without knowing that they committed.
@@ -665,7 +669,7 @@ def _slow_links(script: ScenarioScript, timeouts: float) -> str:
     return delay
 
 
-def _hard_crash(script: ScenarioScript) -> list[str]:
+def hard_crash(script: ScenarioScript) -> list[str]:
     """Returns fault types for a crash, ordered so that half of the time the server also loses unsynced data."""
     return [*script.any_of("power-cut", "kill"), *CRASH]
 

@@ -137,8 +137,8 @@ class RunEnvironment:
 class GeneratorRules:
     """A group of the generator's decisions that another kind of election can replace (`Context.overrides`).
 
-    There are four groups, each defined next to the code that it steers: `ScriptRules`, `scenarios.RandomFaults`,
-    `pairs.PairRules` and `generator.RoundRules`. Their defaults are for an election among servers.
+    There are five groups, each defined next to the code that it steers: `ScriptRules`, `scenarios.RandomFaults`,
+    `pairs.PairRules`, `sweep.SweepRules` and `generator.RoundRules`. Their defaults are for an election among servers.
     """
 
 

@@ -44,7 +44,7 @@ from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import Notifier
 from onethrone.harness.campaign.planning import forecast
 from onethrone.harness.campaign.planning.first_runs import CannotStart, FailedBoot, FirstRuns
-from onethrone.harness.campaign.planning.job_plan import pairs_by_target
+from onethrone.harness.campaign.planning.job_plan import pairs_by_target, probes_by_target
 from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
 )
@@ -127,6 +127,7 @@ class Controller:
             untestable=msgspec.to_builtins(untestable),
             fault_types=forecast.fault_types(self.plan),
             pairs=pairs_by_target(self.plan),
+            probes=probes_by_target(self.plan),
         )
         for target, lacking in untestable.items():
             for line in lacking.reasons:

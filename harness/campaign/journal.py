@@ -6,7 +6,7 @@ The format
 `campaign.jsonl` in the campaign's folder has one JSON object per line: `{"at": Unix time, "what": ..., ...}`.
 
 =============  ========================================================================================================
-`session`      a controller started: `pid`, `length_s` (its intended length), `untestable`, `fault_types`, `pairs`
+`session`      a controller started: `pid`, its intended `length_s`, `untestable`, `fault_types`, `pairs`, `probes`
 `plan`         a job was planned: `job`. So every job has an id before it starts.
 `begin`        its process started: `id`, and `pid` or the remote worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
@@ -44,6 +44,7 @@ from typing import Annotated, Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.runs.series.journal import JournalWriter, lines
 
@@ -98,6 +99,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     """The scenarios of the run (`harness.campaign.planning.swarm`). Empty selects the full default mix of faults."""
     pairs: tuple[str, ...] = ()
     """The pairs of faults that take turns with the scenarios (`nemesis.pairs`), most urgent first."""
+    probes: tuple[str, ...] = ()
+    """The probes of a run that is part of the sweep (`nemesis.sweep`). Such a run has no scenarios or pairs."""
     has_spares: bool = False
     low_thresholds: bool = False
     attempt: int = 1
@@ -114,6 +117,8 @@ class Job(msgspec.Struct, omit_defaults=True):
         if self.is_boot_check:
             return "no faults"
         selection = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
+        if self.probes:
+            selection = f"sweep of {plural(len(self.probes), 'single fault')}"
         if self.pairs:
             selection += f" and {len(self.pairs)} fault pairs"
         return f"{selection}, low thresholds" if self.low_thresholds else selection

@@ -11,7 +11,7 @@ import itertools
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -28,15 +28,22 @@ from onethrone.harness.campaign.jobs import follow_up
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.planning.first_runs import FailedBoot
-from onethrone.harness.campaign.planning.job_plan import can_lower_thresholds, possible_pairs, possible_scenarios
+from onethrone.harness.campaign.planning.job_plan import (
+    can_lower_thresholds,
+    possible_pairs,
+    possible_probes,
+    possible_scenarios,
+)
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.campaign.planning.rotation import Combination, combinations, nth_combination, targets_on
 from onethrone.harness.campaign.planning.swarm import takes_long
+from onethrone.harness.campaign.planning.sweep import SweepTime
 from onethrone.harness.plan.trust import NO_TRUST, Trust
 from onethrone.harness.runs.series.journal import lock
 from onethrone.harness.systems import registry
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal import progress
+from onethrone.nemesis.sweep import SweepOptions
 
 CANARY_TRIES = 3
 """Maximum number of self-test runs (the *canary*) that may try to find the planted bug for the first time."""
@@ -66,6 +73,7 @@ class CampaignState:
         self._possible: dict[tuple[str, Combination], dict[str, bool]] = {}
         """A cache of `possible_scenarios` by worker and combination, because they are slow to compute."""
         self._possible_pairs: dict[tuple[str, Combination], dict[str, float]] = {}
+        self._possible_probes: dict[tuple[str, Combination], SweepOptions] = {}
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
         self.totals = Totals(keeps_coverage=False)
@@ -156,12 +164,19 @@ class CampaignState:
         turns = (nth_combination(self.plan, worker, number) for number in numbers)
         return next(turn for turn in turns if turn.target not in too_long)
 
-    def next_run(self, worker: str, too_long: Collection[str] = (), hurried: Collection[str] = ()) -> PendingJob:
+    def next_run(
+        self,
+        worker: str,
+        too_long: Collection[str] = (),
+        hurried: Collection[str] = (),
+        sweep_times: Mapping[str, SweepTime] = {},
+    ) -> PendingJob:
         """Plans a worker's next run, records it in the journal, and returns it. Aborted runs are replaced first.
 
         Args:
             too_long: Targets to skip, because their runs no longer fit. At least one target must remain.
             hurried: Targets that have no time left for a long scenario.
+            sweep_times: By target, the time that a run of the sweep would get. Other targets get no such run.
         """
         count = self.totals.planned + 1
         name = f"h{count:05}"
@@ -169,7 +184,11 @@ class CampaignState:
         if first := next(aborted, None):
             job = msgspec.structs.replace(first, id=name, replaces=first.id)
         else:
-            job = self._new_run(Job(name, "hosts", worker), count, too_long, hurried)
+            job = self._new_run(Job(name, "hosts", worker), count, too_long)
+            if not job.canary:
+                self._choose_probes(job, sweep_times.get(job.target))
+            if not (job.canary or job.probes):
+                self._choose_scenarios(job, in_a_hurry=job.target in hurried)
         self.append("plan", job=msgspec.to_builtins(job))
         return self.totals.pending[job.id]
 
@@ -189,8 +208,8 @@ class CampaignState:
         self.append("begin", id=job.id)
         self.append("end", id=job.id, code=exit_codes.FAILED, why="")
 
-    def _new_run(self, job: Job, count: int, too_long: Collection[str], hurried: Collection[str]) -> Job:
-        """Fills in the job's target, size, faults and seed, and returns the job. `count` is the run's number."""
+    def _new_run(self, job: Job, count: int, too_long: Collection[str]) -> Job:
+        """Fills in the job's target, size, fault set and seed, and returns the job. `count` is the run's number."""
         plan, worker = self.plan, job.worker
         canary = self._canary(worker)
         if canary and canary.target in too_long:
@@ -205,12 +224,19 @@ class CampaignState:
         else:
             is_wanted = is_low_turn if plan.low_thresholds is None else plan.low_thresholds
             job.low_thresholds = is_wanted and can_lower_thresholds(plan, job)
-            self._choose_scenarios(job, in_a_hurry=job.target in hurried)
         return job
+
+    def _choose_probes(self, job: Job, time: SweepTime | None) -> None:
+        """Sets the job's probes, if it is the sweep's turn."""
+        if time is None:
+            return
+        if (setup := _setup_of(job)) not in self._possible_probes:
+            self._possible_probes[setup] = possible_probes(self.plan, job)
+        job.probes = self.totals.sweeps[job.target].choose(job, self._possible_probes[setup], time)
 
     def _choose_scenarios(self, job: Job, *, in_a_hurry: bool) -> None:
         """Sets the job's scenarios and pairs, and its need for spare hosts. `in_a_hurry` excludes long scenarios."""
-        setup = job.worker, Combination(job.target, job.servers, job.fault_set, job.low_thresholds)
+        setup = _setup_of(job)
         if setup not in self._possible:
             self._possible[setup] = possible_scenarios(self.plan, job)
             self._possible_pairs[setup] = possible_pairs(self.plan, job)
@@ -352,6 +378,11 @@ class CampaignState:
             if not (self.folder / "runs").is_symlink():  # the campaign's folder may be untrusted
                 shutil.rmtree(self.folder / "runs" / name, ignore_errors=True)
             self.append("thin", id=name)
+
+
+def _setup_of(job: Job) -> tuple[str, Combination]:
+    """Returns what decides which scenarios, pairs and probes a job can run: its hosts and its combination."""
+    return job.worker, Combination(job.target, job.servers, job.fault_set, job.low_thresholds)
 
 
 def _refuse_to_overwrite(folder: Path) -> None:

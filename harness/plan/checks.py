@@ -34,6 +34,7 @@ from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
 from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.nemesis.sweep import probe_named
 
 Server = TypeVar("Server", str, int)
 
@@ -107,7 +108,7 @@ def problems(plan: Plan) -> list[Problem]:
     result += [
         Problem("nemesis", "scenarios", f"unknown scenario {name!r} (choose from: {', '.join(SCENARIOS)})")
         for name in plan.nemesis.scenarios or ()
-        if name not in SCENARIOS and name not in PAIRS
+        if name not in SCENARIOS and name not in PAIRS and not probe_named(name)
     ]
     if plan.guarantees:
         result += [Problem("", "guarantees", why) for why in custom.name_problems(plan.guarantees, named_plugins(plan))]

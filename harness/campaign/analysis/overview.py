@@ -19,6 +19,7 @@ from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.nemesis.pairs import PAIRS
+from onethrone.nemesis.sweep import probe_named
 
 _WORST_FIRST = ("failed", "inconclusive", "expected", "warnings", "passed")
 
@@ -100,6 +101,7 @@ class SystemOverview(NamedTuple):
     counts: OverviewCounts
     covered: Coverage
     possible_pairs: frozenset[str]
+    possible_probes: frozenset[str] = frozenset()
 
 
 def systems(totals: Totals, verdict: CampaignVerdict) -> list[SystemOverview]:
@@ -126,9 +128,11 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
     """
     runs, possible = totals.of(*(variant.target for variant in variants)), set[str]()
     covered = runs.coverage
+    probes = set(covered.probes)
     for variant in variants:
         if not variant.bug:  # the faults of a run with a planted bug are not counted
             possible.update(totals.pairs.get(variant.target, ()))
+            probes.update(totals.probes.get(variant.target, ()))
     possible = (possible | covered.pairs.keys()) & PAIRS.keys()  # another release may have had other pairs
     counts = OverviewCounts(
         runs=runs.completed,
@@ -144,7 +148,10 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
     )
     worst = min(variants, key=lambda variant: _WORST_FIRST.index(variant.status))
     outcome = worst.outcome if len(variants) == 1 else _combined_outcome(worst, runs, failures)
-    return SystemOverview(worst.name, variants, worst.status, outcome, counts, covered, frozenset(possible))
+    known_probes = frozenset(filter(probe_named, probes))
+    return SystemOverview(
+        worst.name, variants, worst.status, outcome, counts, covered, frozenset(possible), known_probes
+    )
 
 
 def _combined_outcome(worst: SystemResult, runs: RunList, failures: list[SystemFailure]) -> str:

@@ -128,7 +128,7 @@ def _attempts(cause: FailureCause, covered: Coverage) -> dict[str, int]:
         for name in sorted(cause.fault_types)
     }
     for name in sorted(cause.scenarios):
-        reach = covered.pairs.get(name) or covered.scenarios.get(name)
+        reach = covered.pairs.get(name) or covered.probes.get(name) or covered.scenarios.get(name)
         attempts[f"the scenario {name} was tested"] = reach.reached if reach else 0
     return attempts
 

@@ -40,6 +40,7 @@ from onethrone.harness.campaign.jobs.fast_findings import Confirmations
 from onethrone.harness.campaign.jobs.outcome import JobOutcome, Signature
 from onethrone.harness.campaign.journal import Job, Measure, UnixTime, job_of
 from onethrone.harness.campaign.planning.swarm import Swarm
+from onethrone.harness.campaign.planning.sweep import Sweep
 from onethrone.harness.systems import registry
 
 TIME_UP = "the time is up"
@@ -102,6 +103,7 @@ class _EntryFields(msgspec.Struct):
     untestable: dict[str, Untestable] = {}
     fault_types: dict[str, list[str]] = {}
     pairs: dict[str, list[str]] = {}
+    probes: dict[str, list[str]] = {}
     result: FollowUp | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -132,12 +134,16 @@ class JournalState:
         """Worker -> number of combinations assigned to it."""
         self.swarms: defaultdict[str, Swarm] = defaultdict(Swarm)
         """By target."""
+        self.sweeps: defaultdict[str, Sweep] = defaultdict(Sweep)
+        """By target."""
         self.untestable: dict[str, Untestable] = {}
         """Target -> what its runs on hosts cannot test."""
         self.fault_types: dict[str, list[str]] = {}
         """Target -> the fault types that its runs pick from."""
         self.pairs: dict[str, list[str]] = {}
-        """Target -> the pairs of faults that are possible for it, as the report's grid shows them."""
+        """Target -> the pairs of faults that are possible for it."""
+        self.probes: dict[str, list[str]] = {}
+        """Target -> the probes that are possible for it."""
         self.sessions = 0
         self.started_at = self.last_at = 0.0
         self.active_s = 0.0
@@ -160,6 +166,7 @@ class JournalState:
             self.sessions += 1
             self.untestable = msgspec.convert(entry.get("untestable", {}), dict[str, Untestable])
             self.fault_types, self.pairs = entry.get("fault_types", {}), entry.get("pairs", {})
+            self.probes = entry.get("probes", {})
             self.stop_reason, self.no_room = None, ""
             self.started_at = self.started_at or at
         elif self.stop_reason is None and self.no_room:
@@ -217,15 +224,20 @@ class JournalState:
                 self.originals |= {run.job.target: job.target for run in self.runs if run.job.id == job.confirms}
             if not (job.canary or job.is_boot_check or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
-                self.swarms[job.target].plan(job)
+                self.sweeps[job.target].plan(job)
+                if not job.probes:
+                    self.swarms[job.target].plan(job)
 
     def _add_run(self, pending: PendingJob, outcome: JobOutcome, at: float) -> None:
         """Appends a finished run to `runs`, and records which scenarios it tested, for planning later runs.
 
-        An aborted run is also noted in `aborted`, unless it is a rerun. A self-test is only appended.
+        An aborted run is also noted in `aborted`, unless it is a rerun or part of the sweep, which plans its missing
+        probes again by itself. A self-test is only appended.
         """
         job, covered = pending.job, outcome.coverage
-        if not job.canary:
+        if job.probes:
+            self.sweeps[job.target].count(job, covered.probes, is_aborted=outcome.verdict == "aborted")
+        elif not job.canary:
             reached = [name for name in job.scenarios if covered.scenarios.get(name, Reach()).reached]
             skipped = [name for name in job.scenarios if covered.scenarios.get(name) == Reach()]
             skipped += [name for name in job.pairs if name not in covered.pairs]

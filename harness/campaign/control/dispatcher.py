@@ -11,6 +11,7 @@ from onethrone.harness.campaign.control.supervisor import JobSupervisor
 from onethrone.harness.campaign.jobs.remote import RemoteMachines
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.job_plan import LONG_S
+from onethrone.harness.campaign.planning.sweep import sweep_time
 from onethrone.harness.campaign.planning.time_limits import (
     ABANDON_CHECKS,
     STOP,
@@ -129,7 +130,10 @@ class JobDispatcher:
                     for target, length in lengths.items()
                     if length.limit_s(left_s, turns, LONG_S) < length.usual_s + LONG_S
                 }
-                self._supervisor.start(worker, self._state.next_run(worker.name, too_long, hurried))
+                sweep_times = {
+                    target: sweep_time(length, self._session.time, turns) for target, length in lengths.items()
+                }
+                self._supervisor.start(worker, self._state.next_run(worker.name, too_long, hurried, sweep_times))
         elif not self._shrinks.waiting() and all(
             not other.has_hosts or (other.shared.out_of_time and not other.child) for other in self._session.workers
         ):

@@ -46,6 +46,7 @@ from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import FaultStep, InjectedFault, Timeline
 from onethrone.nemesis.pairs import PAIRS
+from onethrone.nemesis.sweep import probe_named
 from onethrone.nemesis.targets import TARGETS
 
 BINS_PER_DECADE = 20
@@ -130,6 +131,8 @@ class Coverage(msgspec.Struct):
     """For each scenario, how often it was tried, and how often it hit its target situation."""
     pairs: dict[str, Reach] = {}
     """For each pair of faults (`nemesis.pairs`), how often it was tried, and how often both faults took effect."""
+    probes: dict[str, Reach] = {}
+    """For each probe (`nemesis.sweep`), how often it was tried, and how often it was completed."""
     snapshots: Amount = 0
     """Number of snapshots that followers installed. Like `scenarios`, it is copied from the verdict."""
 
@@ -163,6 +166,8 @@ class Coverage(msgspec.Struct):
             self.scenarios[name] = self.scenarios[name] + reach if name in self.scenarios else reach
         for name, reach in other.pairs.items():
             self.pairs[name] = self.pairs.get(name, Reach()) + reach
+        for name, reach in other.probes.items():
+            self.probes[name] = self.probes.get(name, Reach()) + reach
 
     def record_election(self, ms: float, after: str, at_s: float) -> None:
         """Records an election that took `ms`, began `at_s` into the run, and followed the nemesis action `after`."""
@@ -172,7 +177,10 @@ class Coverage(msgspec.Struct):
         del self.slowest[SLOWEST:]
 
     def record_faults(self, faults: Iterable[InjectedFault]) -> None:
-        """Adds a run's faults to the coverage. A planned pair of faults is reached only if both took effect."""
+        """Adds a run's faults to the coverage.
+
+        A pair of faults is reached if both took effect, and a probe if it got as far as the restart.
+        """
         by_occurrence: defaultdict[str, list[InjectedFault]] = defaultdict(list)
         for fault in faults:
             self.record_fault(fault)
@@ -181,6 +189,9 @@ class Coverage(msgspec.Struct):
             if (name := label.rpartition(".")[0]) in PAIRS:
                 is_complete = sum(1 for fault in own if fault.counts) == 2
                 self.pairs[name] = self.pairs.get(name, Reach()) + Reach(tried=1, reached=int(is_complete))
+            elif probe_named(name):
+                is_complete = _is_complete_probe(own)
+                self.probes[name] = self.probes.get(name, Reach()) + Reach(tried=1, reached=int(is_complete))
 
     def record_fault(self, fault: InjectedFault) -> None:
         """Counts a fault as verified, by type and target, or as refused. Ignores a fault whose trigger never fired."""
@@ -209,6 +220,15 @@ class Coverage(msgspec.Struct):
     def verified(self) -> int:
         """Returns the total number of verified faults."""
         return sum(sum(targets.values()) for targets in self.faults.values())
+
+
+def _is_complete_probe(faults: list[InjectedFault]) -> bool:
+    """Returns True if a probe's single fault took effect, and the run went on to hit the affected server again.
+
+    A run that fails or is out of time skips its remaining faults, so a probe can end after any of its steps.
+    """
+    single, *later = faults
+    return single.counts and any(step.counts and set(step.targets) <= set(single.targets) for step in later[-1:])
 
 
 def read_history(path: Path) -> Coverage:

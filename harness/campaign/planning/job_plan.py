@@ -5,6 +5,8 @@ A job records everything that the campaign chose for it, so a rerun gets the sam
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import HOSTS_CANNOT, CampaignPlan, can_make_spares, hosts_of, run_plan
 from onethrone.harness.campaign.planning.rotation import combinations
@@ -20,11 +22,14 @@ from onethrone.harness.plan.schema import (
     with_plugins_of_faults,
 )
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.nemesis import pairs
 from onethrone.nemesis.fault_types.backends import POWER
 from onethrone.nemesis.faults import FAULT_TYPES, backends_of
 from onethrone.nemesis.member_rounds import SPARES
 from onethrone.nemesis.scenarios import random_faults
 from onethrone.nemesis.schedule import ScheduleError
+from onethrone.nemesis.script import Context
+from onethrone.nemesis.sweep import SweepOptions, sweep_options
 
 LONG_S = 25.0
 """Extra seconds for a run with a long scenario, so that its other scenarios still get their turn."""
@@ -33,6 +38,8 @@ LONG_S = 25.0
 def plan_of(plan: CampaignPlan, job: Job) -> Plan:
     """Returns the plan of a job's run, with the job's scenarios and the spare hosts and extra time that they need."""
     run = _with_all_scenarios(plan, job)
+    if job.probes:
+        return with_plugins_of_faults(run.with_key("nemesis.scenarios", job.probes))
     if not job.scenarios:
         return with_plugins_of_faults(run)
     if job.has_spares:
@@ -79,22 +86,43 @@ def possible_scenarios(plan: CampaignPlan, job: Job) -> dict[str, bool]:
 
 
 def possible_pairs(plan: CampaignPlan, job: Job) -> dict[str, float]:
-    """Maps the name of each fault pair that the job can run to its selection weight. Empty on a ScheduleError."""
-    run = _with_all_scenarios(plan, job)
-    try:
-        return run_schedule.pairs(run, system_of(run), ensemble_of(run), _assumed_capabilities(plan, run))
-    except ScheduleError:  # the run itself will report the unsupported fault types
-        return {}
+    """Maps the name of each fault pair that the job can run to its selection weight."""
+    context = _generator_context(plan, job)
+    return pairs.possible_pairs(context) if context else {}
+
+
+def possible_probes(plan: CampaignPlan, job: Job) -> SweepOptions:
+    """Returns the probes that the job can run."""
+    context = _generator_context(plan, job)
+    return sweep_options(context) if context else SweepOptions({}, 0.0, has_opening=False)
 
 
 def pairs_by_target(plan: CampaignPlan) -> dict[str, list[str]]:
     """Maps each target's name to the pairs of faults that are possible with any of its sizes and fault sets."""
+    return _by_target(plan, lambda job: possible_pairs(plan, job))
+
+
+def probes_by_target(plan: CampaignPlan) -> dict[str, list[str]]:
+    """Maps each target's name to the probes that are possible with any of its sizes and fault sets."""
+    return _by_target(plan, lambda job: possible_probes(plan, job).weights)
+
+
+def _by_target(plan: CampaignPlan, names_of: Callable[[Job], Iterable[str]]) -> dict[str, list[str]]:
     possible: dict[str, set[str]] = {}
     for worker in plan.hosts.ensembles:
         for target, servers, fault_set, _ in combinations(plan, worker):
             job = Job("any", "hosts", worker, target, servers, fault_set)
-            possible.setdefault(target, set()).update(possible_pairs(plan, job))
+            possible.setdefault(target, set()).update(names_of(job))
     return {target: sorted(names) for target, names in possible.items()}
+
+
+def _generator_context(plan: CampaignPlan, job: Job) -> Context | None:
+    """Returns what the schedule generator would know about the job's run, or None if it would refuse the run."""
+    run = _with_all_scenarios(plan, job)
+    try:
+        return run_schedule.generator_context(run, system_of(run), ensemble_of(run), _assumed_capabilities(plan, run))
+    except ScheduleError:  # the run itself will report the unsupported fault types
+        return None
 
 
 def _with_all_scenarios(plan: CampaignPlan, job: Job) -> Plan:

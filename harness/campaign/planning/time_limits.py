@@ -120,6 +120,16 @@ class RunLength:
         available_s = left_s - self.overhead_s
         return available_s >= self.usual_s or available_s >= self.shortest_s
 
+    def is_worthwhile(self, left_s: float) -> bool:
+        """Returns True if a run that has to finish within `left_s` seconds would do more than start and recover.
+
+        If the user has set the time limit, the run must fit without being shortened.
+        """
+        available_s = left_s - self.overhead_s
+        if available_s >= self.usual_s:
+            return True
+        return not self._is_set_by_user and available_s >= 2 * self.shortest_s
+
     def limit_s(self, left_s: float, turns: int = 1, extra_s: float = 0.0) -> float:
         """Returns the time limit for a run that starts `left_s` seconds before the time is up.
 

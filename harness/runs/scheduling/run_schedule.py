@@ -78,10 +78,9 @@ from onethrone.nemesis.fault_types.data import COPIES_MAX, copy_times
 from onethrone.nemesis.fault_types.members import SAME, MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, backends_of, conflicts, fault_types_of
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
-from onethrone.nemesis.pairs import possible_pairs
 from onethrone.nemesis.scenarios import SCENARIOS, scenarios_of
 from onethrone.nemesis.schedule import Mistake, Schedule, ScheduleError, TooShort
-from onethrone.nemesis.script import Impossible
+from onethrone.nemesis.script import Context, Impossible
 from onethrone.nemesis.targets import REMOVED, TARGETS
 
 OVERHEAD_S = 12.0
@@ -609,20 +608,16 @@ def _capabilities_for_generator(plan: Plan, capabilities: Mapping[str, set[str]]
 
 def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, str]:
     """Maps each scenario to what it would need, or to "" if the plan can generate it. Raises ScheduleError."""
-    capabilities = _of_servers(capabilities, ensemble)
-    present, impossible = (
-        _capabilities_for_generator(plan, _available_backends(capabilities)),
-        impossible_fault_types(system, capabilities, plugins_of(plan, system)),
-    )
-    context = rules_of(system).schedules(plan).context(present, run_op_value(plan, system, ensemble))
+    impossible = impossible_fault_types(system, _of_servers(capabilities, ensemble), plugins_of(plan, system))
+    context = generator_context(plan, system, ensemble, capabilities)
     lacks = {name: each.why_not(context) for name, each in scenarios_of(context.plugins).items() if each.suits(context)}
     return {name: _describe_lack(lack, impossible) if lack else "" for name, lack in lacks.items()}
 
 
-def pairs(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> dict[str, float]:
-    """Maps the name of each fault pair that the plan can generate to its selection weight. Raises ScheduleError."""
+def generator_context(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> Context:
+    """Returns what the schedule generator would know about a run of this plan. Raises ScheduleError."""
     present = _capabilities_for_generator(plan, _available_backends(_of_servers(capabilities, ensemble)))
-    return possible_pairs(rules_of(system).schedules(plan).context(present, run_op_value(plan, system, ensemble)))
+    return rules_of(system).schedules(plan).context(present, run_op_value(plan, system, ensemble))
 
 
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:

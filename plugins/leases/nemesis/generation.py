@@ -32,6 +32,7 @@ from onethrone.plugins.leases.nemesis.lease_roles import (
     LeaseScriptRules,
     roles_in,
 )
+from onethrone.plugins.leases.nemesis.lease_sweep import LeaseSweep
 from onethrone.plugins.leases.nemesis.view import WAITING, WORKING
 
 LONG_LEASES = 3.0
@@ -50,7 +51,7 @@ MAJORITY_LEASES, FULL_RECOVERY_LEASES = 2.0, 1.5
 
 def lease_context(roles: LeaseRoles, lease_s: float) -> Context:
     """Returns the generator's context for a lease test whose lease lasts `lease_s` seconds."""
-    overrides = (LeaseScriptRules(roles), _LeaseRounds(), _RandomLeaseFaults(), LeasePairs())
+    overrides = (LeaseScriptRules(roles), _LeaseRounds(), _RandomLeaseFaults(), LeasePairs(), LeaseSweep())
     servers = roles.stores + roles.candidates
     return Context(servers, roles.fault_types, detect_s=lease_s, plugins=("leases",), overrides=overrides)
 

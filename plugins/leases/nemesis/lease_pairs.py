@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from onethrone.nemesis.fault_types.interface import FaultTemplate
 from onethrone.nemesis.pairs import (
-    AFTER,
     COORDINATORS,
     DURING,
     FAMILIES,
@@ -54,8 +53,6 @@ class LeasePairs(PairRules):
 
     def weight(self, context: Context, pair: FaultPair) -> float:
         first = LEASE_FIRST_FAMILIES[pair.first.family] * LEASE_ROLES[pair.first.role]
-        if pair.order == AFTER and pair.first.family not in LEAVE_SERVER_BEHIND:
-            first /= 2
         second = LEASE_SECOND_FAMILIES[pair.second.family] * LEASE_ROLES[resolved_second(pair).role]
         if pair.first.role == pair.second.role == LEADER:
             second /= 2  # unless the lease has moved by then, this repeats the pair that hits the same holder again

@@ -1,0 +1,91 @@
+"""Decides which of a target's runs belong to the sweep (`nemesis.sweep`), and which probes each of them gets.
+
+A campaign begins with the sweep, and gives it at most half of its time. Scenarios and fault pairs get the rest:
+
+    a fast system    | sweep | sweep | scenarios | scenarios | scenarios ... | scenarios | sweep | scenarios ...
+    a slow system    | sweep            | sweep              | scenarios              | scenarios            |
+                     start                               half time                                         end
+
+The rules:
+
+1.  While some probe is untried, a run belongs to the sweep if it can end by half time, if necessary by being shorter.
+2.  After that, the sweep has every fourth run. Damage often depends on the server, the timing or the cluster size, so
+    the least tried probes are repeated.
+3.  Among equally tried probes, the order is random, but favors a high weight. The seed of the run decides it.
+4.  A probe counts as tried as soon as it is planned, so that parallel runs get different probes. That is withdrawn if
+    the run ends before it gets to the probe, for example because an earlier probe found a failure.
+5.  If a plug-in has scenarios for what the user asked to test, such as an application, the first run is left to them.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections import Counter
+from collections.abc import Collection
+from typing import NamedTuple
+
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.planning.time_limits import RunLength, SessionClock
+from onethrone.nemesis.sweep import SweepOptions
+
+SHARE_MAX = 1 / 2
+"""The fraction of a campaign's time that the sweep may take."""
+REPEAT_EVERY = 4
+"""Once every probe has been tried, or half time has passed, one in this many runs belongs to the sweep."""
+JITTER = 0.6
+"""Each weight is multiplied by a random factor between this value and 1."""
+
+
+class SweepTime(NamedTuple):
+    """The time limit that a run of the sweep would get if it started now, and whether it would end by half time."""
+
+    limit_s: float
+    ends_by_half_time: bool
+
+
+def sweep_time(length: RunLength, clock: SessionClock, turns: int) -> SweepTime:
+    """Returns the time for a run of the sweep. `turns` is the number of runs that share the time that is left."""
+    until_half_time_s = clock.left_s() - (1 - SHARE_MAX) * clock.length_s
+    if length.is_worthwhile(until_half_time_s / turns):
+        return SweepTime(length.limit_s(until_half_time_s, turns), ends_by_half_time=True)
+    return SweepTime(length.limit_s(clock.left_s(), turns), ends_by_half_time=False)
+
+
+class Sweep:
+    """Tracks how often each probe has been tried on one target, and picks the probes of its next run."""
+
+    def __init__(self) -> None:
+        self._runs = self._sweep_runs = 0
+        self._attempts: Counter[str] = Counter()
+
+    def choose(self, job: Job, options: SweepOptions, time: SweepTime) -> tuple[str, ...]:
+        """Returns as many probes as fit into a new job's run, or an empty tuple if it is not the sweep's turn."""
+        if not (options.weights and self._has_turn(options, time)):
+            return ()
+        rng = random.Random(f"sweep {job.seed}")
+        priority = {name: weight * rng.uniform(JITTER, 1) for name, weight in options.weights.items()}
+        names = sorted(priority, key=lambda name: (self._attempts[name], -priority[name]))
+        return tuple(names[: math.ceil(time.limit_s / options.probe_s)])
+
+    def _has_turn(self, options: SweepOptions, time: SweepTime) -> bool:
+        if options.has_opening and not self._runs:
+            return False
+        if time.ends_by_half_time and not all(self._attempts[name] for name in options.weights):
+            return True
+        return (self._sweep_runs + 1) * REPEAT_EVERY <= self._runs + 1
+
+    def plan(self, job: Job) -> None:
+        """Records a newly planned run of the target, whether or not it belongs to the sweep."""
+        self._runs += 1
+        if job.probes:
+            self._sweep_runs += 1
+            self._attempts.update(job.probes)
+
+    def count(self, job: Job, tried: Collection[str], *, is_aborted: bool) -> None:
+        """Records a finished run of the sweep, which got to the probes in `tried`."""
+        if job.is_repeat:  # its probes were counted with the run that it repeats
+            return
+        # Without any coverage, the run was discarded and will be repeated, or had a planted bug and is not measured.
+        if tried or is_aborted:
+            self._attempts -= Counter(name for name in job.probes if name not in tried)

@@ -1,0 +1,268 @@
+"""The sweep: every single fault, on every role, with one fixed probe after it (docs/scenarios.md, "The sweep").
+
+Many bugs do their damage silently. A follower skips a log entry while its disk is full, and looks healthy until it is
+next restarted. Random faults get there by luck. So each round of the sweep goes on to depend on the server that the
+fault hit, the *affected server*:
+
+    the affected server   |-- fault --|  heal  ........ must lead ........ |- restart -|  clients read from it
+    the other servers                          |---- a minority is out ----------------------------|
+
+The rules:
+
+1.  A `Probe` fixes only a fault and a role. The server, the fault's parameters and the times vary with each attempt.
+2.  The faults come from the run's fault types, so a new fault type joins the sweep without a change here. Left out are
+    the types that affect no one server, that need a partner fault, or that destroy data for good.
+3.  The probe begins only when the cluster has converged, or has missed its deadline. Otherwise the probe's own faults
+    could repair the damage that it is looking for.
+4.  No step reads. The workload asks each server for the latest acknowledged write whenever that server is elected or
+    restarts (`harness.workloads.registers`), and the probe waits for the cluster to converge after both.
+5.  If `max_down` forbids a step, or the run lacks its fault types, the probe does what it can without that step.
+
+Example: a probe for three servers that can only be killed. The fault is s1, and s4 is the restart.
+
+    >>> script = ScenarioScript(random.Random(1), Context(3, ("kill",)))
+    >>> [(fault.id, fault.targets) for fault in Probe("kill", "", FOLLOWER).scenario.generate(script)]
+    [('s1', 'follower'), ('s2', 'follower except @s1'), ('s3', 'all except @s1 and @s2'), ('s4', '@s1')]
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from onethrone.nemesis import scenarios, templates
+from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate
+from onethrone.nemesis.faults import FAULT_TYPES
+from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
+from onethrone.nemesis.pairs import COORDINATORS, FOLLOWER, LEADER
+from onethrone.nemesis.scenario import Scenario
+from onethrone.nemesis.script import (
+    CRASH,
+    DETECTED,
+    LOAD,
+    PARTITION,
+    Among,
+    Context,
+    GeneratorRules,
+    Impossible,
+    ScenarioScript,
+    several,
+)
+
+ROLES = {LEADER: 1.0, FOLLOWER: 0.9, COORDINATORS: 0.7}
+"""The roles that the sweep hits, with their weights in the order of probes."""
+PARTIAL_SHAPES = ("deaf", "mute", "link", "split", FROM_STORE, FROM_PEERS)
+"""The shapes in which a partition counts as a fault of its own, besides isolating its target."""
+EFFECTS = {"drops": 1.0, "disk": 1.0, "down": 0.9, "paused": 0.8}
+OTHER_EFFECTS = 0.5
+"""The weight of a fault in the order of probes, by its effect. The others only degrade a server or a link."""
+PRIMARY_WITH_REPLICA = 2.0
+"""The weight of a partition that leaves a primary with one replica. No scenario or pair has that split brain."""
+TAKES_SERVER_OUT = ("down", "paused", "drops")
+"""The effects to which the cluster has to react, for example with a failover."""
+WRITES = 200
+"""The number of extra writes during a fault. They are enough to need new disk blocks, and to leave a server behind."""
+
+_ONE_OF_MANY = ("follower", "followers", "minority", "random", "previous-leader")
+_NAME = re.compile(rf"(?:(partition)-({'|'.join(PARTIAL_SHAPES)})|(.+))-({'|'.join(ROLES)})-probe")
+
+
+class Probe(NamedTuple):
+    """One round of the sweep.
+
+    Attributes:
+        fault_type: The type of its single fault.
+        shape: One of `PARTIAL_SHAPES`, or "" for any other fault.
+        role: One of `ROLES`.
+    """
+
+    fault_type: str
+    shape: str
+    role: str
+
+    @property
+    def fault(self) -> str:
+        """The fault's label in a report, such as "kill" or "partition (deaf)"."""
+        return f"{self.fault_type} ({self.shape})" if self.shape else self.fault_type
+
+    @property
+    def name(self) -> str:
+        """The probe's name as a scenario, such as "disk-full-follower-probe"."""
+        return "-".join(filter(None, [*self, "probe"]))
+
+    @property
+    def scenario(self) -> Scenario:
+        """The fault and its probe as a scenario that the generator can schedule."""
+        write = functools.partial(_write, self)
+        return Scenario(self.name, "A single fault, and then a probe.", write, among=Among.ANY, may_overlap=False)
+
+
+def probe_named(name: str) -> Probe | None:
+    """Returns the probe with this name, or None if it is the name of something else.
+
+    >>> probe_named("partition-deaf-leader-probe"), probe_named("stale-voter")
+    (Probe(fault_type='partition', shape='deaf', role='leader'), None)
+    """
+    if not (match := _NAME.fullmatch(name)):
+        return None
+    probe = Probe(match[1] or match[3], match[2] or "", match[4])
+    return probe if probe.fault_type in FAULT_TYPES else None
+
+
+class SweepOptions(NamedTuple):
+    """What a campaign needs to know to plan the sweep of one cluster.
+
+    Attributes:
+        weights: The possible probes by name. Those with a high weight are more likely to come early.
+        probe_s: About how many seconds one probe takes, with its fault.
+        has_opening: Whether a plug-in has scenarios that test what the run was set up for, and so go before the sweep.
+    """
+
+    weights: dict[str, float]
+    probe_s: float
+    has_opening: bool
+
+
+class SweepRules(GeneratorRules):
+    """Decides which host each role means, and how the probe makes a server necessary."""
+
+    def target(self, context: Context, role: str) -> str | None:
+        """Returns the target word for one host of this role, or None if the cluster has no such role."""
+        if role == COORDINATORS:
+            return "voter" if context.primary and context.primary.apart else None
+        return role
+
+    def faults(self, script: ScenarioScript, probe: Probe) -> list[FaultTemplate]:
+        """Returns the templates from which a probe's fault is picked, or [] if the run cannot inject it on its role."""
+        target = self.target(script.context, probe.role)
+        if not (target and script.available([probe.fault_type], target) and _suits_shape(script.context, probe)):
+            return []
+        usable = aimed_templates(probe, target)
+        suited = script.suited(usable)
+        if probe.shape == "split":
+            target += ", follower"  # the first host of a list is the affected server
+        return [template._replace(targets=target) for template in usable if template in suited]
+
+    def weight(self, context: Context, probe: Probe) -> float:
+        """Returns a rough guess at how likely the probe is to expose a bug. It only decides which come first."""
+        if context.primary and probe.shape == "split":
+            return PRIMARY_WITH_REPLICA
+        return ROLES[probe.role] * EFFECTS.get(FAULT_TYPES[probe.fault_type].effect, OTHER_EFFECTS)
+
+    def probe_s(self, context: Context) -> float:
+        """Returns about how many seconds a probe takes: a few failure detections, and the waits for restarts."""
+        return 5 * context.timeout_s + 2 * context.settle_s
+
+    def hold_and_heal(self, script: ScenarioScript, probe: Probe, fault: str) -> None:
+        """Keeps the single fault, whose reference is `fault`, active until the cluster has reacted, and stops it."""
+        load = script.maybe(LOAD, "leader", writers=2, writes=WRITES)
+        if FAULT_TYPES[probe.fault_type].effect not in TAKES_SERVER_OUT:
+            script.sleep(DETECTED, seconds=WRITES / scenarios.WRITES_PER_S)  # a degraded cluster need not converge
+        elif script.context.primary and probe.role == LEADER:
+            script.stop(scenarios.outlast_failover(script))
+        else:
+            script.sleep(DETECTED / 2)
+            script.converge()
+        script.stop(fault, load)
+
+    def probe(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
+        """Adds the steps after the fault has healed. `affected` is a reference to the server that it hit."""
+        context = script.context
+        script.converge()
+        if context.primary or context.max_down is not None or not script.available(CRASH + PARTITION):
+            self._fail_over_and_heal(script, probe, affected)
+        else:
+            # The minority stays out, so the cluster has no quorum until the affected server is back from its restart.
+            scenarios.make_leader(script, affected)
+        self.restart(script, probe, affected)
+
+    def _fail_over_and_heal(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
+        """Takes out the leader, along with the hosts that could stand in for the affected server in the failover."""
+        out = [self.take_out(script, LEADER, "leader")]
+        if script.context.max_down is None and (stand_ins := _stand_ins(script.context, probe.role, affected)):
+            out.append(self.take_out(script, COORDINATORS if probe.role == COORDINATORS else FOLLOWER, stand_ins))
+        script.sleep(DETECTED / 2)
+        script.converge()
+        script.stop(*out)
+        script.converge()
+
+    def take_out(self, script: ScenarioScript, role: str, targets: str) -> str:
+        """Crashes or isolates `targets`, which have this role. Returns the fault's reference, or "" if it cannot."""
+        return self._start(script, CRASH + PARTITION, role, targets)
+
+    def restart(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
+        """Restarts the affected server if the run can, and waits until the cluster has converged with it."""
+        restart = self._start(script, scenarios.hard_crash(script), probe.role, affected)
+        script.sleep(scenarios.BRIEF)
+        script.stop(restart)
+        script.converge()
+
+    def _start(self, script: ScenarioScript, fault_types: Sequence[str], role: str, targets: str) -> str:
+        """Like `ScenarioScript.maybe`, for targets with references, which do not tell the script their role."""
+        for name in fault_types:
+            if usable := self.faults(script, Probe(name, "", role)):
+                return script.add(FaultSpec("", name, 0.0, None, targets, usable[0].shape))
+        return ""
+
+
+def aimed_templates(probe: Probe, target: str) -> list[FaultTemplate]:
+    """Returns a template for each variant of a probe's fault type, or [] if the type cannot be aimed at one server."""
+    fault_type = FAULT_TYPES[probe.fault_type]
+    usual = fault_type.deposing + fault_type.others
+    roles = (LEADER, *_ONE_OF_MANY) if probe.role == LEADER else _ONE_OF_MANY
+    if not (fault_type.shaped or any(template.targets in roles for template in usual)):
+        return []
+    shape = (probe.shape or "isolate") if fault_type.shaped else ""
+    variants = dict.fromkeys(template.variant for template in usual)
+    return [FaultTemplate(fault_type.name, target, shape, variant=variant) for variant in variants]
+
+
+def sweep_options(context: Context) -> SweepOptions:
+    """Returns the probes that can run on this cluster, with its fault types and limits."""
+    rules = context.rules(SweepRules)
+    probes = [
+        Probe(name, shape, role)
+        for name in dict.fromkeys([*context.independent_fault_types, *context.supporting])
+        for shape in ("", *PARTIAL_SHAPES)
+        for role in ROLES
+        if name == "partition" or not shape
+    ]
+    weights = {probe.name: rules.weight(context, probe) for probe in probes if not probe.scenario.why_not(context)}
+    has_opening = any(each.basic or each.opening(context) for each in context.environments)
+    return SweepOptions(weights, rules.probe_s(context), has_opening)
+
+
+def _write(probe: Probe, script: ScenarioScript) -> None:
+    """Adds a probe's single fault to the script, heals it, and adds the probe. Raises Impossible."""
+    rules, context = script.context.rules(SweepRules), script.context
+    if not (usable := rules.faults(script, probe)):
+        raise Impossible(needs=f"the fault {probe.fault} to be possible on the role {probe.role}")
+    spec = templates.generate_fault(script.rng, script.rng.choice(usable), context.detect_s)
+    if len(FAULT_TYPES[spec.type].parts(spec, context.servers)) > 1:
+        raise Impossible(needs="a fault that hits a single server")
+    fault = script.add(spec)
+    rules.hold_and_heal(script, probe, fault)
+    rules.probe(script, probe, f"{fault}.1" if probe.shape == "split" else fault)
+
+
+def _suits_shape(context: Context, probe: Probe) -> bool:
+    """Returns False if the probe's partition is impossible in this cluster, or is the same as another one."""
+    has_coordinators = bool(context.primary and context.primary.apart)
+    if probe.shape in (FROM_STORE, FROM_PEERS):
+        return has_coordinators and probe.role != COORDINATORS
+    if probe.shape == "split":  # two of three voters are a majority, so that would only isolate the third
+        return probe.role == LEADER and context.servers >= (3 if has_coordinators else 5)
+    if probe.shape == "link":  # the other end is random, and between roles it could be a link that nobody uses
+        return not has_coordinators
+    return True
+
+
+def _stand_ins(context: Context, role: str, affected: str) -> str:
+    """Returns the hosts besides the leader that must be out for a failover to need the affected server, or ""."""
+    if not context.primary or context.primary.are_members:
+        return ""
+    if role == COORDINATORS:
+        return several((context.primary.apart - 1) // 2, f"voter except {affected}")
+    return several(context.servers - 2, f"follower except leader and {affected}")
