@@ -16,6 +16,7 @@ The rules:
     all the other servers.
 3.  There are hundreds of pairs, and a short campaign has time for a few dozen. `least_tried` therefore begins with the
     pairs that disturb the most, and spreads them over the roles and families. It gets to every pair in the end.
+    A slow network, a bad disk or a wrong clock comes first only in pairs that overlap (see `nemesis.sweep`).
 4.  With a primary and replicas, the roles have their own weights. A failover involves the primary, its replicas and
     the coordinators, so the pairs that hit two of these parties come first.
 
@@ -101,10 +102,7 @@ FAMILIES = {
     "clock": FaultFamily(_variants("clock", variant=JUMP) + _variants("clock", variant=SKEW), 0.5, 0.25),
 }
 LEAVE_SERVER_BEHIND = ("crash", "partition", "pause")
-"""The families after which a server has to catch up, so that the timing of a later fault matters.
-
-Only these come first in a pair whose faults do not overlap. The sweep finds the damage that the others leave behind.
-"""
+"""The families after which a server has to catch up, so that the timing of a later fault matters."""
 _ON_LINKS = ("partition", "latency")
 """The families that work on a server which is not running."""
 
@@ -156,14 +154,12 @@ class FaultPair(NamedTuple):
 
 
 def _is_meaningful(pair: FaultPair) -> bool:
-    """Returns False if the pair repeats another one or the sweep, or if its second fault could have no effect."""
+    """Returns False if the pair repeats another one, or if its second fault could have no effect."""
     first, order, second = pair
     if first.role == COORDINATORS and second.role == SAME:
         return False
-    if order == AFTER:
-        return first.family in LEAVE_SERVER_BEHIND
     hits_same_hosts = second.role == SAME or first.role == second.role == COORDINATORS
-    if not hits_same_hosts:
+    if order == AFTER or not hits_same_hosts:
         return True
     if first.family == "crash":
         return second.family in _ON_LINKS
@@ -256,6 +252,8 @@ def possible_pairs(context: Context) -> dict[str, float]:
     rules = context.rules(PairRules)
     usable = {aim for aim in SECOND_AIMS if rules.faults(script, aim)}
     pairs = [pair for pair in PAIRS.values() if pair.first in usable and resolved_second(pair) in usable]
+    # The sweep finds what the other families leave behind. A plan can still name those pairs, as saved plans do.
+    pairs = [pair for pair in pairs if pair.order == DURING or pair.first.family in LEAVE_SERVER_BEHIND]
     if rules.rivals(context) < 3:  # the only other server is already covered as the leader or a follower
         pairs = [pair for pair in pairs if _suits_two_servers(pair)]
     if context.max_down is not None:

@@ -31,6 +31,13 @@ def test_only_the_available_fault_types_roles_and_limits_make_a_pair_possible() 
     assert "crash-leader-with-crash-others" not in limited
 
 
+def test_a_degraded_server_comes_first_only_in_pairs_that_overlap() -> None:
+    possible = possible_pairs(VOTERS)
+    assert {"disk-leader-with-crash-same", "pause-leader-then-crash-same"} <= possible.keys()
+    assert "disk-leader-then-crash-same" not in possible
+    assert generator.generate(1, VOTERS, chosen=["disk-leader-then-crash-same"]).faults
+
+
 def test_the_first_pairs_cover_all_roles_and_every_pair_gets_its_turn() -> None:
     possible, attempts, rng = possible_pairs(VOTERS), Counter[str](), random.Random(1)
     attempts.update(least_tried(possible, attempts, rng, 30))

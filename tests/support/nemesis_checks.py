@@ -8,14 +8,15 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from onethrone.nemesis.dns_rounds import DNS, DNS_FAULT_TYPES, MOVE
-from onethrone.nemesis.fault_types.interface import FaultSpec
+from onethrone.nemesis.fault_types.interface import CONVERGED, FaultSpec
 from onethrone.nemesis.faults import (
     FAULT_TYPES,
 )
 from onethrone.nemesis.pairs import DURING, FAMILIES, PAIRS, possible_pairs
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import Schedule, mistakes, parse
-from onethrone.nemesis.script import Context, ScenarioScript
+from onethrone.nemesis.script import CRASH, Context, ScenarioScript
+from onethrone.nemesis.sweep import TAKES_SERVER_OUT, probe_named, sweep_options
 from onethrone.nemesis.targets import ClusterView
 
 
@@ -44,6 +45,23 @@ def kills(*targets: str) -> Schedule:
     return Schedule(
         seed=1, servers=3, duration_s=40.0, warm_up_s=1.0, majority_at_s=20.0, full_recovery_at_s=30.0, faults=faults
     )
+
+
+def check_probes(context: Context) -> None:
+    script = ScenarioScript(random.Random(1), context)
+    for name in sweep_options(context).weights:
+        probe = probe_named(name)
+        assert probe is not None
+        faults = probe.scenario.generate(script)
+        single, restart = faults[0], faults[-1]
+        failover = [fault for fault in faults[1:-1] if FAULT_TYPES[fault.type].effect in TAKES_SERVER_OUT]
+        assert single.type == probe.fault_type
+        assert failover[0].after == restart.after == CONVERGED, name
+        assert failover[0].at_s > single.at_s + (single.for_s or 0), name
+        assert restart.type in CRASH
+        assert restart.targets in (f"@{single.id}", f"@{single.id}.1")
+        end_s = max(fault.at_s + (fault.for_s or 0) for fault in faults) + 1
+        parse(Schedule.fault_phase_only(faults, servers=context.servers, end_s=end_s).to_json())
 
 
 def check_pairs(context: Context) -> None:

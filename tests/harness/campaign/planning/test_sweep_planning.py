@@ -1,0 +1,115 @@
+"""A campaign begins with the sweep, gives it at most half of its time, and gets to every probe."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.planning.job_plan import plan_of
+from onethrone.harness.campaign.planning.plan import from_document
+from onethrone.harness.campaign.planning.sweep import Sweep, SweepTime, sweep_time
+from onethrone.harness.campaign.planning.time_limits import RunLength, SessionClock
+from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.results.timeline.timeline import InjectedFault
+from onethrone.nemesis.sweep import SweepOptions
+from tests.support.campaign_folders import make_job
+
+SIX_PROBES = SweepOptions(dict.fromkeys("abcdef", 1.0), probe_s=10.0, has_opening=False)
+EARLY, LATE = SweepTime(20.0, ends_by_half_time=True), SweepTime(20.0, ends_by_half_time=False)
+
+
+def plan_runs(sweep: Sweep, times: list[SweepTime], options: SweepOptions = SIX_PROBES, seed: int = 0) -> list[Job]:
+    jobs = [make_job(seed + number) for number in range(len(times))]
+    for job, sweep_time_left in zip(jobs, times, strict=True):
+        job.probes = sweep.choose(job, options, sweep_time_left)
+        sweep.plan(job)
+    return jobs
+
+
+def pattern(jobs: list[Job]) -> str:
+    return "".join("S" if job.probes else "." for job in jobs)
+
+
+def test_the_first_runs_have_each_probe_once_and_later_the_sweep_has_every_fourth_run() -> None:
+    jobs = plan_runs(Sweep(), [EARLY] * 24)
+    assert pattern(jobs) == "SSS............S...S...S"
+    assert sorted(name for job in jobs[:3] for name in job.probes) == list("abcdef")
+
+
+def test_an_unfinished_sweep_stops_at_half_time() -> None:
+    assert pattern(plan_runs(Sweep(), [EARLY, EARLY, LATE, LATE])) == "SS.."
+
+
+def test_the_scenarios_of_a_plug_in_go_before_the_sweep() -> None:
+    assert pattern(plan_runs(Sweep(), [EARLY] * 2, SIX_PROBES._replace(has_opening=True))) == ".S"
+
+
+def test_the_seed_decides_the_order_and_a_much_higher_weight_comes_first() -> None:
+    options = SIX_PROBES._replace(weights=SIX_PROBES.weights | {"f": 2.0})
+    firsts = [plan_runs(Sweep(), [EARLY], options, seed)[0].probes for seed in (1, 1, 2, 3, 4)]
+    assert firsts[0] == firsts[1]
+    assert len(set(firsts)) > 1
+    assert {probes[0] for probes in firsts} == {"f"}
+
+
+@pytest.mark.parametrize(("tried", "is_aborted", "again"), [(1, False, 1), (2, False, 0), (0, True, 2), (0, False, 0)])
+def test_the_probes_that_a_run_did_not_get_to_are_planned_again(tried: int, is_aborted: bool, again: int) -> None:
+    sweep = Sweep()
+    first, _, _ = plan_runs(sweep, [EARLY] * 3)
+    sweep.count(first, first.probes[:tried], is_aborted=is_aborted)
+    (following,) = plan_runs(sweep, [EARLY])
+    assert bool(following.probes) == bool(again)
+    assert set(following.probes[:again]) == set(first.probes[2 - again :])
+
+
+@pytest.mark.parametrize(
+    ("elapsed_s", "limit_s", "ends_by_half_time"), [(0, 0, True), (200, 0, True), (290, 0, False), (200, 120, False)]
+)
+def test_a_run_of_the_sweep_is_cut_to_end_by_half_time_unless_the_user_set_its_length(
+    elapsed_s: float, limit_s: float, ends_by_half_time: bool
+) -> None:
+    plan = from_document({"targets": [{}], "time": {"limit_s": limit_s} if limit_s else {}})
+    length = RunLength(plan, plan.targets[0])
+    given = sweep_time(length, SessionClock(600, time.monotonic() - elapsed_s), turns=1)
+    assert given.ends_by_half_time == ends_by_half_time
+    assert (elapsed_s + given.limit_s + length.overhead_s <= 300) == ends_by_half_time
+
+
+def test_a_resumed_campaign_goes_on_with_the_probes_that_are_left(tmp_path: Path) -> None:
+    plan = from_document({"targets": [{"system": "onethrone"}]})
+    times = {plan.targets[0].name: SweepTime(60.0, ends_by_half_time=True)}
+    with closing(CampaignState(tmp_path, plan, lambda _: None)) as state:
+        state.append("session", pid=1, length_s=9)
+        state.next_run("lab:5", sweep_times=times)  # the self-test
+        first = state.next_run("lab:5", sweep_times=times).job
+        done = first.probes[:2]
+        state.count(first, JobOutcome("passed", coverage=Coverage(probes=dict.fromkeys(done, Reach(1, 1)))))
+    assert plan_of(plan, first).nemesis.scenarios == first.probes
+    with closing(CampaignState(tmp_path, plan, lambda _: None)) as state:
+        later = [state.next_run("lab:5", sweep_times=times).job for _ in range(4)]
+    planned = [name for job in later for name in job.probes]
+    assert len(planned) == len(set(planned)) > len(first.probes)
+    assert not set(planned) & set(done)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "had_no_effect", "reached"), [("n2 n3 n1 n2", False, 1), ("n2 n3", False, 0), ("n2 n3 n1 n2", True, 0)]
+)
+def test_a_probe_is_complete_if_its_fault_had_an_effect_and_the_server_was_restarted(
+    hosts: str, had_no_effect: bool, reached: int
+) -> None:
+    faults = [
+        InjectedFault(f"f{number}", "kill", number, "verified", targets=[host], scenario="kill-follower-probe.1")
+        for number, host in enumerate(hosts.split())
+    ]
+    faults[0].had_no_effect = had_no_effect
+    covered = Coverage()
+    covered.record_faults(faults)
+    assert covered.probes == {"kill-follower-probe": Reach(tried=1, reached=reached)}

@@ -1,0 +1,89 @@
+"""Every single fault gets a probe on every role, and the probe depends on the server that the fault hit."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from onethrone.nemesis import generator, targets
+from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
+from onethrone.nemesis.script import SUPPORTING, Context, Primary, ScenarioScript
+from onethrone.nemesis.sweep import probe_named, sweep_options
+from onethrone.nemesis.targets import ClusterView
+from tests.support.nemesis_checks import check_probes
+
+VOTERS = Context(3, default_fault_types(DefaultUse.SERVERS | DefaultUse.DURABLE), SUPPORTING, detect_s=2.0)
+PRIMARY = VOTERS._replace(primary=Primary(coordinators=3), detect_s=20.0)
+SERVERS, COORDINATORS = ("n1", "n2", "n3"), ("d1", "d2", "d3")
+
+
+def hosts_hit(name: str, context: Context, view: ClusterView) -> list[set[str]]:
+    """The hosts that each crash or partition of a probe hits, if the leader in `view` keeps leading."""
+    aimed: dict[str, tuple[str, ...]] = {}
+    hit = []
+    for fault in generator.scenario_named(name).generate(ScenarioScript(random.Random(1), context)):
+        now = replace(view, aimed=aimed)
+        aimed[fault.id] = targets.pick(fault.targets, now, random.Random(1)).hosts
+        if FAULT_TYPES[fault.type].effect in ("down", "drops"):
+            hit.append(set(aimed[fault.id]))
+    return hit
+
+
+@pytest.mark.parametrize("context", [VOTERS, VOTERS._replace(servers=5), PRIMARY], ids=["three", "five", "primary"])
+def test_each_probe_heals_then_forces_a_failover_and_then_restarts_the_affected_server(context: Context) -> None:
+    check_probes(context)
+
+
+def test_every_fault_type_that_can_hit_one_server_is_swept_on_every_role() -> None:
+    probes = [probe for name in sweep_options(VOTERS).weights if (probe := probe_named(name))]
+    on_leader = {probe.fault_type for probe in probes if probe.role == "leader"}
+    on_follower = {probe.fault_type for probe in probes if probe.role == "follower"}
+    assert set(VOTERS.fault_types) - on_leader == {"cold-start", "rolling-restart", "dns", "new-address"}
+    assert on_leader - on_follower == {"step-down"}
+    assert {probe.role for probe in probes} == {"leader", "follower"}
+    assert "pause-coordinators-probe" in sweep_options(PRIMARY).weights
+
+
+def test_the_sweep_never_makes_a_server_necessary_after_destroying_its_data() -> None:
+    assert set(sweep_options(Context(3, ["wipe", "stop"])).weights) == {"stop-leader-probe", "stop-follower-probe"}
+
+
+def test_among_voters_every_other_server_is_out_at_some_point_of_the_failover() -> None:
+    affected, behind, rest, restarted = hosts_hit("kill-follower-probe", VOTERS, ClusterView(SERVERS, leader="n1"))
+    assert restarted == affected
+    assert behind | rest == set(SERVERS) - affected
+
+
+def test_only_the_affected_replica_is_left_to_be_promoted() -> None:
+    view = ClusterView(SERVERS, leader="n1", services=COORDINATORS, coordinators=COORDINATORS)
+    affected, primary, stand_in, restarted = hosts_hit("kill-follower-probe", PRIMARY, view)
+    assert restarted == affected == set(SERVERS) - primary - stand_in
+
+
+def test_the_affected_coordinator_is_needed_for_the_quorum_of_the_failover() -> None:
+    view = ClusterView(SERVERS, leader="n1", services=COORDINATORS, coordinators=COORDINATORS)
+    affected, primary, stand_in, restarted = hosts_hit("kill-coordinators-probe", PRIMARY, view)
+    assert primary == {"n1"}
+    assert restarted == affected
+    assert len(stand_in) == 1
+    assert stand_in <= set(COORDINATORS) - affected
+
+
+def test_a_primary_is_first_partitioned_together_with_a_replica() -> None:
+    weights = sweep_options(PRIMARY).weights
+    assert max(weights, key=weights.__getitem__) == "partition-split-leader-probe"
+    assert "partition-split-leader-probe" not in sweep_options(PRIMARY._replace(servers=2)).weights
+
+
+def test_a_probe_stays_within_max_down_and_the_chosen_fault_types() -> None:
+    assert "kill-follower-probe" in sweep_options(Context(3, ["kill"], max_down=1)).weights
+    for fault_type in ("partition", "pause"):
+        schedule = generator.generate(1, Context(3, [fault_type]), chosen=[f"{fault_type}-leader-probe"])
+        assert {fault.type for fault in schedule.faults} == {fault_type}
+
+
+@pytest.mark.parametrize("name", ["kill-probe", "kil-leader-probe", "kill-deaf-leader-probe", "kill-same-probe"])
+def test_other_names_are_not_probes(name: str) -> None:
+    assert probe_named(name) is None
