@@ -4,7 +4,8 @@ The work is done by `onethrone shrink` in a child process (`harness.reproduce.sh
 that found the failure. That takes the ensemble's time away from ordinary runs, so:
 
 1.  The campaign's first failure is shrunk at once. Later ones wait until every target has had its first run there.
-2.  Targets without a shrunk failure go first. Within those, the worst failure goes first, as in the campaign report.
+2.  New failures go before known bugs (`failure_order`). Next, targets without a shrunk failure go first. Within those,
+    the worst failure goes first.
 3.  One bug can violate several guarantees, in varying order. A failure is *covered*, and not shrunk, if another group
     of the same failure (`related_groups`) was shrunk, and that group's run was at least as severe.
 4.  The time is limited per failure and in total (`plan.Shrink`). Waiting targets share the time that is left.
@@ -25,8 +26,8 @@ from msgspec.structs import replace
 from onethrone.checker import catalog
 from onethrone.checker.model.results import Severity
 from onethrone.checker.text.plural import join_with_and, plural
-from onethrone.harness.campaign.analysis.by_system import badness
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp, Status
+from onethrone.harness.campaign.analysis.failure_order import Familiarity, badness, familiarity
 from onethrone.harness.campaign.analysis.related_groups import companions
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
@@ -72,10 +73,10 @@ def _has_time(last: FollowUp, plan: CampaignPlan) -> bool:
     return plan.shrink.limit_s - last.took_s >= 2 * RUN_MIN_S
 
 
-def urgency(job: Job, totals: Totals) -> tuple[bool, tuple[int, ...]]:
-    """Returns a sort key for shrink jobs: targets without a shrunk failure first, then the worst failure first."""
+def urgency(job: Job, totals: Totals) -> tuple[Familiarity, bool, tuple[int, ...]]:
+    """Returns a sort key for shrink jobs: new failures, then targets without a shrunk failure, then the worst."""
     group = _group(job, totals)
-    return bool(_shrunk_siblings(group, totals)), badness(group.failure)
+    return familiarity(group.failure), bool(_shrunk_siblings(group, totals)), badness(group.failure)
 
 
 def budget_s(job: Job, totals: Totals, plan: CampaignPlan, left_s: float, targets: int) -> float:

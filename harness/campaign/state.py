@@ -21,6 +21,7 @@ from onethrone.checker import catalog
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import host_shrink, journal, retention
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp
+from onethrone.harness.campaign.analysis.failure_order import is_known_bug
 from onethrone.harness.campaign.analysis.related_groups import companions
 from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.totals import PendingJob, Totals, read_totals
@@ -322,7 +323,8 @@ class CampaignState:
         if others := companions(group, self.totals.groups.values()):
             self._log(f"{group.id}  another symptom of {others[0].id}: {impact}")
         else:
-            progress.current().announce(f"{group.id}  new failure in {group.target}{planted}: {impact}")
+            news = "known bug" if is_known_bug(group.failure) else "new failure"
+            progress.current().announce(f"{group.id}  {news} in {group.target}{planted}: {impact}")
         run, signature = group.failure.folder, group.failure.signature
         # The simulator checks only the core's guarantees.
         needs_hosts = signature.is_custom or catalog.is_from_plugin(signature.guarantee)

@@ -5,6 +5,7 @@ Start at `results`, of which every output is a view.
     totals, run_list, reruns         the runs that count, and their figures
     failure_groups, related_groups   which failed runs are the same failure
     failure_details, failure_chart   what is shown about a failure
+    failure_order                    which failure comes first
     failure_names                    finds a run by the name of its failure
     previous, retest                 which failures are new or gone since the last campaign
     by_system, untested, verdict     the conclusions

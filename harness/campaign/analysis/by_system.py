@@ -25,6 +25,7 @@ from onethrone.checker.model.results import Severity
 from onethrone.checker.model.wording import describe_cluster
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, Occurrences
+from onethrone.harness.campaign.analysis.failure_order import Familiarity, badness, familiarity, worst_code
 from onethrone.harness.campaign.analysis.related_groups import failures_among, origin, split
 from onethrone.harness.campaign.analysis.run_list import RunList
 from onethrone.harness.campaign.analysis.totals import Totals, quantity
@@ -94,6 +95,13 @@ class SystemFailure(NamedTuple):
     """The first run with this failure."""
     worst: Failure
     """The first run with the worst impact."""
+    is_still_failing: bool = False
+    """True if the previous campaign had this failure too."""
+
+    @property
+    def familiarity(self) -> Familiarity:
+        """The reasons why this failure is no news."""
+        return familiarity(self.worst, is_still_failing=self.is_still_failing)._replace(is_expected=self.expected)
 
     @property
     def own_groups(self) -> list[FailureGroup]:
@@ -120,7 +128,7 @@ class SystemFailure(NamedTuple):
     @property
     def severity(self) -> Severity | None:
         """The severity of the worst violation, or None if the failure was saved without violation codes."""
-        return catalog.severity_of(_worst_code(self.worst))
+        return catalog.severity_of(worst_code(self.worst))
 
     @property
     def rate(self) -> str:
@@ -335,8 +343,11 @@ def names(plan: CampaignPlan, totals: Totals) -> dict[str, str]:
     }
 
 
-def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
-    """Returns all distinct failures: unexpected first, then real before planted, then by severity and by frequency."""
+def failures(plan: CampaignPlan, totals: Totals, still_failing: Collection[SystemFailure] = ()) -> list[SystemFailure]:
+    """Returns all distinct failures, the new ones first (`failure_order`), and among equals the most frequent.
+
+    `still_failing` are those of the failures that the previous campaign had too.
+    """
     labels, expected, distinct = names(plan, totals), targets_expecting_violation(plan), []
     completed = {
         target: Rate(0, runs.completed, speedups(plan).get(target, 1)) for target, runs in counts(plan, totals).items()
@@ -349,8 +360,9 @@ def failures(plan: CampaignPlan, totals: Totals) -> list[SystemFailure]:
             notable = [failure for group in groups for failure in _notable(group, same)]
             worst = min(notable, key=lambda failure: (badness(failure), not failure.folder))
             name, harm = labels[same[0]], _impact_rates(rows, worst)
-            distinct.append(SystemFailure(same, name, same[0] in expected, groups, rates, harm, notable[0], worst))
-    return sorted(distinct, key=lambda f: (f.expected, bool(f.bug), badness(f.worst), -f.runs))
+            found = SystemFailure(same, name, same[0] in expected, groups, rates, harm, notable[0], worst)
+            distinct.append(found._replace(is_still_failing=found in still_failing))
+    return sorted(distinct, key=lambda failure: (failure.familiarity, badness(failure.worst), -failure.runs))
 
 
 _Seen = list[tuple[FailureGroup, Occurrences]]
@@ -479,7 +491,7 @@ def counts(plan: CampaignPlan, totals: Totals) -> dict[str, RunList]:
 
 
 def worst_impact(of_system: Sequence[SystemFailure], speedup: float | None = None) -> tuple[str, int]:
-    """Returns the title of the worst impact of these sorted failures, and the number of runs that had that impact.
+    """Returns the title of the first failure's worst impact, and the number of runs that had that impact.
 
     If `speedup` is given, only runs with that speedup count.
     """
@@ -495,7 +507,7 @@ def worst_impact(of_system: Sequence[SystemFailure], speedup: float | None = Non
 
 
 def describe_failures(failures: list[SystemFailure], completed: int, speedup: float | None = None) -> str:
-    """Returns sentences with a system's worst impact, the number of runs that had it, and a count of other failures.
+    """Returns sentences with the impact of a system's first failure, the runs that had it, and a count of the rest.
 
     The number of runs is omitted if only one run was `completed`. If `speedup` is given, only runs whose timeouts were
     shortened by that factor count. If no failure matches, the text is "A guarantee was violated."
@@ -538,14 +550,3 @@ def _why_inconclusive(runs: RunList, should_fail: bool, canary_missed: bool) -> 
 def _notable(group: FailureGroup, targets: Collection[str]) -> list[Failure]:
     """Returns the group's example failures (`Occurrences.notable`) for these targets."""
     return [failure for name, seen in group.occurrences.items() if name in targets for failure in seen.notable]
-
-
-def _worst_code(failure: Failure) -> str:
-    """Returns the code of a failed run's worst violation, or of its first violation if no impact was recorded."""
-    return failure.codes[0] if failure.codes else failure.signature.code
-
-
-def badness(failure: Failure) -> tuple[int, ...]:
-    """Returns a sort key that puts the failure with the worst impact first."""
-    code = _worst_code(failure)
-    return catalog.impact_rank(failure.guarantee_of(code) or failure.signature.guarantee, code)

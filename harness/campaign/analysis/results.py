@@ -50,7 +50,7 @@ class CampaignResults:
     @cached_property
     def verdict(self) -> CampaignVerdict:
         """The campaign's verdict so far, with the results of each system."""
-        return decide(self.plan, self.totals)
+        return decide(self.plan, self.totals, self.changes.still_there if self.changes else ())
 
     @cached_property
     def gaps(self) -> list[untested.CoverageGap]:

@@ -20,7 +20,7 @@ inconclusive until its rerun replaces it (`reruns`). Its warnings always count.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from onethrone.checker.catalog import rank
@@ -61,11 +61,11 @@ class CampaignVerdict:
     harness_failed: int
     """Number of runs in which the harness failed, including self-test runs."""
     groups: tuple[FailureGroup, ...]
-    """Groups of failing runs: unexpected ones first, then violations of safety, then the most frequent."""
+    """Groups of failing runs: in the order of `failures`, then violations of safety, then the most frequent."""
     systems: tuple[SystemResult, ...]
     """Each system, the failed ones first."""
     failures: tuple[SystemFailure, ...]
-    """Distinct failures, the worst first."""
+    """Distinct failures, the new ones first (`failure_order`)."""
     expected: frozenset[str]
     """Targets that expect a violation."""
     fail_on_reported_errors: bool = False
@@ -96,11 +96,14 @@ class CampaignVerdict:
         return exit_codes.for_verdict(self.valid)
 
 
-def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
-    """Computes the campaign's verdict from the runs that have been counted so far."""
+def decide(plan: CampaignPlan, totals: Totals, still_failing: Collection[SystemFailure] = ()) -> CampaignVerdict:
+    """Computes the campaign's verdict from the runs that have been counted so far.
+
+    `still_failing` are the failures that the previous campaign had too. They only affect the order.
+    """
     expected = by_system.targets_expecting_violation(plan)
     canary_missed = _canary_missed(plan, totals)
-    failures = by_system.failures(plan, totals)
+    failures = by_system.failures(plan, totals, still_failing)
     systems = by_system.results(plan, totals, failures, canary_missed)
     inconclusive = tuple(_inconclusive_reasons(plan, totals, systems, canary_missed))
     valid: Valid = True
@@ -108,15 +111,6 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         valid = False
     elif inconclusive:
         valid = "unknown"
-    groups = sorted(
-        totals.groups.values(),
-        key=lambda group: (
-            group.target in expected,
-            bool(group.failure.signature.bug),
-            rank(group.failure.signature.guarantee),
-            -group.runs,
-        ),
-    )
     repeated = sum(bool(repeat.word) for repeat in totals.repeats.values())
     result, summary = _summary(systems, failures, inconclusive, plan.fail_on_reported_errors, expected)
     discarded = describe_possible_violations(totals.repeats)
@@ -140,13 +134,24 @@ def decide(plan: CampaignPlan, totals: Totals) -> CampaignVerdict:
         inconclusive,
         canary_missed,
         totals.overall.harness + totals.canary.harness,
-        tuple(groups),
+        _groups_in_order(totals.groups.values(), failures),
         tuple(systems),
         tuple(failures),
         expected,
         plan.fail_on_reported_errors,
         discarded,
     )
+
+
+def _groups_in_order(groups: Iterable[FailureGroup], failures: Sequence[SystemFailure]) -> tuple[FailureGroup, ...]:
+    """Sorts the journal's groups by the first of `failures` that each belongs to."""
+    ids = [{group.id for group in failure.groups} for failure in failures]
+
+    def key(group: FailureGroup) -> tuple[object, ...]:
+        position = next(position for position, own in enumerate(ids) if group.id in own)
+        return position, rank(group.failure.signature.guarantee), -group.runs
+
+    return tuple(sorted(groups, key=key))
 
 
 def _canary_missed(plan: CampaignPlan, totals: Totals) -> bool:
@@ -244,7 +249,7 @@ def _summary(
     errors_fail: bool,
     expected: frozenset[str],
 ) -> tuple[str, Summary]:
-    """Returns the verdict's headline and the full summary. The headline is about the worst system, the details about
+    """Returns the verdict's headline and the full summary. The headline is about the first system, the details about
     others.
     """
     held = _describe_passed_runs(systems)
@@ -332,7 +337,7 @@ def _lower(sentence: str) -> str:
 
 
 def _describe_failed_systems(systems: Sequence[SystemResult], failures: Sequence[SystemFailure]) -> Iterator[str]:
-    """Describes each system that violated a guarantee: the worst thing that happened, and in how many runs."""
+    """Describes each system that violated a guarantee: what its first failure did, and in how many runs."""
     for name, variants in by_system.variants_by_name(systems).items():
         if not any(system.word == "failed" and system.counts.failed for system in variants):
             continue

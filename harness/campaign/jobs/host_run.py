@@ -50,6 +50,7 @@ from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.series import pool
 from onethrone.harness.runs.series.child import exit_reason
@@ -220,7 +221,7 @@ def _record_verdict(verdict: Verdict, plan: CampaignPlan, job: Job, outcome: Job
 
 
 def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, has_coverage: bool) -> None:
-    """Adds the summary and coverage to `outcome`, writes the run's report, and compacts a passing run.
+    """Adds the summary, coverage and known bug to `outcome`, writes the run's report, and compacts a passing run.
 
     The coverage is added only if `has_coverage` is True. No error here changes the verdict.
     """
@@ -238,6 +239,9 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
             outcome.coverage.failovers = failovers.count_observed(verdict.election, verdict.results)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
+    if outcome.failure:
+        with warn_on_error(f"{run}: cannot compare the failure with known bugs"):
+            outcome.failure.known_guarantee = _known_guarantee(run, verdict)
     if not (run / "results.json").exists():
         with warn_on_error(f"{run}: cannot write results.json"):
             verdict_file.write(verdict, run / "results.json")
@@ -251,6 +255,16 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     if passed:
         with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)
+
+
+def _known_guarantee(run: Path, verdict: Verdict) -> str:
+    """Returns the guarantee whose violation in a failed run looks like a known bug, or "" if there is none."""
+    from onethrone.harness.report.next_steps import known_finding
+
+    finding = known_finding(verdict, Timeline.of(read(run)))
+    if finding is None or not finding.has_violation:
+        return ""
+    return finding.other_guarantee or verdict.worst_first[0].guarantee
 
 
 def _suspect_time_ns(verdict: Verdict, outcome: JobOutcome) -> int | None:

@@ -83,6 +83,8 @@ class Failure(msgspec.Struct, omit_defaults=True):
     codes: list[str] = []
     """The violation code for each sentence in `impact`."""
     words: Vocabulary = ZAB
+    known_guarantee: str = ""
+    """The violated guarantee in which an advisor recognized a known bug, if any (`harness.report.advisors`)."""
 
     def guarantee_of(self, code: str) -> str | None:
         """Returns the built-in guarantee under which this run reports a code, or None if the code is not built in."""

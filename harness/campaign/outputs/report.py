@@ -56,7 +56,7 @@ class OverviewView(NamedTuple):
     release: str
     """The system's version."""
     failure: str
-    """The id of its worst failure's card; empty if it has none."""
+    """The id of its first failure's card; empty if it has none."""
     grid: PairGrid | None
 
 
@@ -104,7 +104,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
 
 
 def _overview(results: CampaignResults, system: SystemOverview) -> OverviewView:
-    """Returns a system's overview row with its version, the HTML id of its worst failure, and its fault pair grid."""
+    """Returns a system's overview row with its version, the HTML id of its first failure, and its fault pair grid."""
     total = results.totals.of(*(variant.target for variant in system.variants))
     cards = (f"f{n}" for n, failure in enumerate(results.verdict.failures, 1) if failure.name == system.name)
     return OverviewView(system, total.system.partition(" ")[2], next(cards, ""), pair_grid(system, total.words))

@@ -39,13 +39,14 @@ def state(tmp_path: Path) -> Iterator[CampaignState]:
     state.close()
 
 
-def fail(state: CampaignState, target: str, code: str, *also: str) -> Job | None:
+def fail(state: CampaignState, target: str, code: str, *also: str, known: str = "") -> Job | None:
     """Count runs until one of this target has failed.  Returns the last job that waits."""
     while (job := state.next_run("lab:3").job).target != target:
         state.count(job, JobOutcome("passed"))
     signature = Signature(str(catalog.guarantee_of(code)), code, target)
     guarantees = [str(catalog.guarantee_of(other)) for other in also]
     failure = Failure(signature, "it broke", job.seed, 1.0, guarantees, f"runs/{job.id}/x", codes=[code, *also])
+    failure.known_guarantee = known
     state.count(job, JobOutcome("failed", failure=failure))
     return state.waiting[-1].job if state.waiting else None
 
@@ -119,6 +120,14 @@ def test_the_worst_failure_goes_first_but_after_those_of_other_targets(state: Ca
     assert first() == "g3"
     finish(state)
     assert first() == "g2"
+
+
+def test_a_known_bug_is_shrunk_after_a_new_failure(state: CampaignState) -> None:
+    fail(state, "first", "stale-leader")
+    finish(state)
+    fail(state, "second", "lost-write", known="durability")
+    fail(state, "first", "no-leader")
+    assert min(state.waiting, key=lambda each: host_shrink.urgency(each.job, state.totals)).job.group == "g3"
 
 
 def test_a_failure_that_did_not_come_back_gets_the_next_run_that_has_it_until_its_time_is_spent(

@@ -1,0 +1,77 @@
+"""A campaign leads with what is new, in every output."""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.analysis.failure_order import is_known_bug
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
+from onethrone.harness.campaign.state import CampaignState
+from tests.support.campaign_folders import (
+    PLAN_OF_ONE,
+    WITH_FAST_VARIANTS,
+    counted_campaign,
+    fake_campaign,
+    finish_run,
+    first_run,
+    run_of_target,
+)
+from tests.support.paths import HISTORIES, RECORDED
+
+pytestmark = pytest.mark.needs_plugins
+
+
+def known(guarantee: str, target: str, *codes: str) -> tuple[str, JobOutcome]:
+    """A failed run in which the violation of this guarantee looks like a known bug."""
+    _, run = run_of_target(target, *codes)
+    assert run.failure is not None
+    run.failure.known_guarantee = guarantee
+    return target, run
+
+
+def campaign(folder: Path, day: int, *runs: tuple[str, JobOutcome]) -> Path:
+    return counted_campaign(folder / f"nightly/202612{day:02}T210000Z", WITH_FAST_VARIANTS[1::2], *runs)
+
+
+def test_every_output_has_the_new_failure_then_the_old_one_then_the_known_bug(tmp_path: Path) -> None:
+    old = run_of_target("etcd", "epoch-decreased")
+    campaign(tmp_path, 1, old, run_of_target("pysyncobj"))
+    runs = [known("durability", "pysyncobj", "lost-write"), old, run_of_target("etcd", "no-leader")]
+    report.write(folder := campaign(tmp_path, 2, *runs))
+    read, page = results.read(folder), (folder / "report.html").read_text()
+    assert re.fullmatch(r"FAILED: .* did not agree on a leader .* of etcd 3\.4\.23\.", read.verdict.result)
+    for output in (terminal.result(read), markdown.markdown(read), page):
+        assert re.findall(r"Failure (g\d)", output) == ["g3", "g2", "g1"]
+    assert re.findall("also in the last campaign|looks like a known bug", page) == [
+        "also in the last campaign",
+        "looks like a known bug",
+    ]
+    summary = json.loads((folder / "summary.json").read_bytes())
+    for failures in (summary["failures"], summary["groups"], webhook.body(folder, "end")["failures"]):
+        assert [failure["code"] for failure in failures] == ["no-leader", "epoch-decreased", "lost-write"]
+    assert [row["system"] for row in summary["overview"]] == ["etcd 3.4.23", "pysyncobj 0.3.14"]
+
+
+@pytest.mark.parametrize(("guarantee", "first"), [("", "g1"), ("epochs", "g1"), ("durability", "g2")])
+def test_a_failure_is_known_only_if_its_worst_violation_is(tmp_path: Path, guarantee: str, first: str) -> None:
+    runs = [known(guarantee, "pysyncobj", "epoch-decreased", "lost-write"), run_of_target("etcd", "no-leader")]
+    assert results.read(campaign(tmp_path, 1, *runs)).verdict.failures[0].id == first
+
+
+@pytest.mark.slow
+def test_a_failed_run_records_whether_it_looks_like_a_known_bug(tmp_path: Path) -> None:
+    histories = [
+        gzip.decompress((RECORDED / "forgets-term.jsonl.gz").read_bytes()).decode(),
+        (HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_text(),
+    ]
+    with contextlib.closing(CampaignState(fake_campaign(tmp_path / "n"), PLAN_OF_ONE, lambda _: None)) as state:
+        failures = [finish_run(state, first_run(state), history).failure for history in histories]
+    assert [failure and is_known_bug(failure) for failure in failures] == [True, False]
