@@ -56,7 +56,7 @@ from onethrone.harness.campaign.planning.time_limits import (
     STOP,
     SessionClock,
 )
-from onethrone.harness.campaign.report_process import ReportProcess
+from onethrone.harness.campaign.report_process import REPORT_S, ReportProcess
 from onethrone.harness.campaign.state import MB, CampaignState
 from onethrone.harness.campaign.workers import (
     Worker,
@@ -245,8 +245,10 @@ class Controller:
         no_room = self.state.totals.no_room if self._session.stop_reason == TIME_UP and self.state.waiting else ""
         self.state.end_session(no_room or self._session.stop_reason or "the controller failed")
         # After `end_session`, so that the report and the webhook can say why the session ended.
-        self._report.finish(self._session.time.left_s(EXIT))
-        self._notifier.finish(self._session.time.left_s(EXIT))
+        with progress.working("writing the report", at_most_s=REPORT_S):
+            self._report.finish(self._session.time.left_s(EXIT))
+        with progress.working("calling the webhook"):
+            self._notifier.finish(self._session.time.left_s(EXIT))
         self.state.close()
 
     def _stop_all_and_wait(self) -> None:

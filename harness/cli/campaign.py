@@ -74,7 +74,7 @@ from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.formats import durations, toml
 from onethrone.harness.util.formats.toml import Document
 from onethrone.harness.util.process import exit_codes, signals
-from onethrone.harness.util.terminal.progress import Progress, current
+from onethrone.harness.util.terminal.progress import Progress, current, working
 from onethrone.nemesis import SEED_MAX
 from onethrone.nemesis.generator import MIN_DURATION_S
 
@@ -337,7 +337,8 @@ def _start(options: _Options) -> int:
         progress.log(line)
     for target in expected.targets:
         progress.log(forecast.summary(target))
-    with progress.as_current(), _ending_in_time(plan.length_s, options.started_at):
+    # Many checks in a row may each be too short to show any progress of their own.
+    with progress.working("checking the hosts and systems"), _ending_in_time(plan.length_s, options.started_at):
         plan, failed_boots = _checked_on_hosts(plan, options.results, progress.log)
     folder, plan = _create_folder(plan, options.results)
     return _run_session(folder, plan, plan.length_s, False, options, failed_boots)
@@ -711,7 +712,7 @@ def print_results(
         warnings = [warning_fields(results, warning) for warning in results.verdict.warnings]
         click.echo(json.dumps((summary or {}) | verdict | {"warnings": warnings} | paths))
     else:
-        with warn_on_error(f"{folder}: cannot describe the failures"):
+        with warn_on_error(f"{folder}: cannot describe the failures"), working("reading the failed runs"):
             text = terminal.result(results, verbose=current().verbose)
         click.echo(text)
     return results.verdict.exit_code

@@ -36,14 +36,16 @@ _LACKING = {"leaderless_s": "a leader", "without_write_s": "a write"}
 
 
 def status(totals: Totals) -> str:
-    """Returns a running campaign's status line, such as "6 runs, all passed" or "13 runs, 1 failed; shrinking g1"."""
+    """Returns a running campaign's status line, such as "13 runs, 1 failed; 2 running; shrinking g1"."""
     counts, jobs = totals.overall, [pending.job for pending in totals.pending.values() if pending.started]
     others = {word: getattr(counts, word) for word in ("failed", "inconclusive", "unconfirmed")}
     others["with warnings"] = counts.with_warnings
     verdicts = ", ".join(f"{count:,} {word}" for word, count in others.items() if count)
     runs = f"{quantity(counts.completed, 'run')}, {verdicts or ('all passed' if counts.passed > 1 else 'passed')}"
     shrinking = join_with_and(list(dict.fromkeys(job.group for job in jobs if job.kind == "shrink")))
+    running = sum(job.is_run for job in jobs)
     activities = [
+        f"{running} running" if running else "",
         shrinking and f"shrinking {shrinking}",
         totals.no_room and f"waiting for disk space: {totals.no_room}",
     ]

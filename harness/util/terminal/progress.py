@@ -9,7 +9,7 @@
 
 Each line starts with the elapsed time, which never goes back, and is also written to `controller.log`. On a terminal,
 the latest update is shown below the lines, next to a progress bar. In a pipe or a file there are no escape sequences,
-and an update is occasionally printed as a plain line. Work that ends within seconds shows nothing.
+and an update is printed as a plain line at least every five minutes. Work that ends within seconds shows nothing.
 
 An estimate with "about" comes from the pace so far, or from the usual duration. "At most" is only for a deadline
 that ends the work. A run's time limit is no such deadline, because the run still waits for the cluster to recover.
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 LOG = logging.getLogger("onethrone")
 
 LINE_EVERY_S = 10.0
-LINE_EVERY_MAX_S = 300.0 if os.environ.get("CI") else 3600.0  # some CI services end a job that is silent for 10 min
+LINE_EVERY_MAX_S = 270.0  # so that no pause exceeds five minutes, even if work that blocks adds `LINE_AFTER_S`
 """Seconds between updates that are printed as lines: the time so far, within these limits.  With `verbose`, a tenth."""
 SHOWN_AFTER_S, LINE_AFTER_S = 5.0, 20.0
 """Seconds before work that blocks is shown in place of the work around it, and before it gets a line in a pipe."""

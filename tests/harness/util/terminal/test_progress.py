@@ -63,11 +63,9 @@ def test_a_pipe_gets_news_sooner_than_the_same_update_again(
     assert lines == ["etcd: 1 valid; nats: 1 valid; about 5 s left", "etcd: 2 valid; about 5 s left"]
 
 
-@pytest.mark.parametrize(("pause_max_s", "lines_max"), [(300, 105), (3600, 16)], ids=["in CI", "elsewhere"])
 def test_a_pipe_gets_few_lines_in_a_campaign_but_is_never_silent_for_long(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, pause_max_s: int, lines_max: int
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(progress, "LINE_EVERY_MAX_S", pause_max_s)
     now = [0.0]
     monkeypatch.setattr(time, "monotonic", lambda: now[0])
     display, times_s = Progress(), [0]
@@ -76,8 +74,8 @@ def test_a_pipe_gets_few_lines_in_a_campaign_but_is_never_silent_for_long(
         display.update("running")
         times_s += [second] * len(capsys.readouterr().err.splitlines())
     assert len([time_s for time_s in times_s[1:] if time_s <= 600]) <= 6
-    assert max(later - earlier for earlier, later in pairwise(times_s)) <= pause_max_s
-    assert len(times_s[1:]) <= lines_max
+    assert max(later - earlier for earlier, later in pairwise(times_s)) <= 300 - progress.LINE_AFTER_S
+    assert len(times_s[1:]) <= 115
 
 
 def test_a_display_within_a_verbose_one_prints_details(capsys: pytest.CaptureFixture[str]) -> None:
