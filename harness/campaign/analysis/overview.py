@@ -1,7 +1,7 @@
 """The table that a campaign's report opens with: one row for each system, and a total.
 
-    system    runs  failed  inconclusive  discarded  failovers  faults  scenarios  fault pairs
-    etcd        30       2             1          1        280     412   12 of 14    41 of 554
+    system    runs  failed  inconclusive  discarded  failovers  faults  single faults  scenarios  fault pairs
+    etcd        30       2             1          1        280     412       44 of 47   12 of 14    41 of 554
 
 A row adds up the system's runs with normal and with shortened timeouts. Every output takes these numbers from here, so
 that they agree.
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from onethrone.checker.text.vocabulary import Vocabulary
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure, SystemResult
 from onethrone.harness.campaign.analysis.run_list import RunList
@@ -32,6 +33,7 @@ class OverviewCounts(NamedTuple):
         discarded: The runs that were discarded. Such a run also counts as inconclusive, until a rerun replaces it.
         failovers: The failovers in those runs, with or without a deadline. None if no run recorded the number.
         faults: The faults that took effect.
+        probes: The distinct single faults whose probe was completed, each on one role (`probe_table`).
         scenarios: The distinct scenarios that produced their intended situation. A total adds up those of each system.
         pairs: The distinct pairs in which both faults took effect. A total adds up those of each system.
     """
@@ -42,6 +44,8 @@ class OverviewCounts(NamedTuple):
     discarded: int
     failovers: int | None
     faults: int
+    probes: int
+    all_probes: int
     scenarios: int
     all_scenarios: int
     pairs: int
@@ -57,6 +61,7 @@ class OverviewCounts(NamedTuple):
             "Discarded": f"{self.discarded:,}",
             "Failovers": "–" if self.failovers is None else f"{self.failovers:,}",
             "Faults": f"{self.faults:,}" if self.faults else "–",
+            "Single faults": f"{self.probes:,} of {self.all_probes:,}" if self.all_probes else "–",
             "Scenarios": f"{self.scenarios:,} of {self.all_scenarios:,}" if self.all_scenarios else "–",
             "Fault pairs": f"{self.pairs:,} of {self.all_pairs:,}" if self.all_pairs else "–",
         }
@@ -72,12 +77,14 @@ class OverviewCounts(NamedTuple):
 
     @property
     def tested(self) -> str:
-        """The coverage as text, such as "280 failovers, 412 faults, 12 of 14 scenarios, 41 of 554 fault pairs"."""
+        """The coverage as text, such as "280 failovers, 412 faults, 44 of 47 single faults probed"."""
         parts = []
         if self.failovers is not None:
             parts.append(quantity(self.failovers, "failover"))
         if self.faults:
             parts.append(quantity(self.faults, "fault"))
+        if self.all_probes:
+            parts.append(f"{self.probes:,} of {quantity(self.all_probes, 'single fault')} probed")
         if self.all_scenarios:
             parts.append(f"{self.scenarios:,} of {quantity(self.all_scenarios, 'scenario')}")
         if self.all_pairs:
@@ -100,8 +107,8 @@ class SystemOverview(NamedTuple):
     """What happened, in one or two sentences."""
     counts: OverviewCounts
     covered: Coverage
-    possible_pairs: frozenset[str]
-    possible_probes: frozenset[str] = frozenset()
+    possible_probes: frozenset[str]
+    words: Vocabulary
 
 
 def systems(totals: Totals, verdict: CampaignVerdict) -> list[SystemOverview]:
@@ -134,6 +141,7 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
             possible.update(totals.pairs.get(variant.target, ()))
             probes.update(totals.probes.get(variant.target, ()))
     possible = (possible | covered.pairs.keys()) & PAIRS.keys()  # another release may have had other pairs
+    known_probes = frozenset(filter(probe_named, probes))
     counts = OverviewCounts(
         runs=runs.completed,
         failed=runs.failed,
@@ -141,6 +149,8 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
         discarded=sum(totals.lost.by_target[variant.target] for variant in variants),
         failovers=covered.failovers,
         faults=covered.verified(),
+        probes=sum(1 for name, reach in covered.probes.items() if reach.reached and name in known_probes),
+        all_probes=len(known_probes),
         scenarios=sum(1 for reach in covered.scenarios.values() if reach.reached),
         all_scenarios=len(covered.scenarios),
         pairs=sum(1 for name, reach in covered.pairs.items() if reach.reached and name in possible),
@@ -148,10 +158,7 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
     )
     worst = min(variants, key=lambda variant: _WORST_FIRST.index(variant.status))
     outcome = worst.outcome if len(variants) == 1 else _combined_outcome(worst, runs, failures)
-    known_probes = frozenset(filter(probe_named, probes))
-    return SystemOverview(
-        worst.name, variants, worst.status, outcome, counts, covered, frozenset(possible), known_probes
-    )
+    return SystemOverview(worst.name, variants, worst.status, outcome, counts, covered, known_probes, runs.words)
 
 
 def _combined_outcome(worst: SystemResult, runs: RunList, failures: list[SystemFailure]) -> str:

@@ -55,7 +55,7 @@ class CampaignResults:
     @cached_property
     def gaps(self) -> list[untested.CoverageGap]:
         """What no run tested, and why."""
-        return untested.gaps(self.plan, self.totals, self.verdict)
+        return untested.gaps(self.plan, self.totals, self.verdict, self.overview)
 
     @cached_property
     def changes(self) -> previous.Changes | None:

@@ -1,6 +1,7 @@
 """Lists what a campaign did not test, and why. A passed campaign says nothing about these gaps.
 
     faults      unsupported by the hosts or the system; never picked; never effective; not in the plan
+    probes      not reached by the sweep; never completed
     guarantees  impossible to check; not exercised by any run
     scenarios   impossible; never picked; never hit their target situation
     runs        cluster sizes, fault sets and timeouts that got no run
@@ -20,6 +21,8 @@ from typing import Literal, NamedTuple
 from onethrone.checker.conclusions import scenarios
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.campaign.analysis.by_system import SystemResult
+from onethrone.harness.campaign.analysis.overview import SystemOverview
+from onethrone.harness.campaign.analysis.probe_table import probe_table
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
@@ -32,11 +35,16 @@ ALL = "All systems"
 TOO_SHORT = "the campaign is too short for runs of that length"
 _NO_RUN = "no run completed"
 _UNTRIED, _NO_EFFECT, _NOT_GENERATED = "not exercised by any run", "never took effect", "not selected in any run"
-_IMPORTANT = ("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN, "scenario")
+_NOT_PROBED = "not probed yet; a long enough campaign tries them all"
+_INCOMPLETE = "tried, but the probe was never completed"
+_IMPORTANT = (
+    *("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN),
+    *("single fault", "scenario"),
+)
 """The important subjects and reasons, the most important first. Other gaps follow from the plan or the system."""
 NAMED_MAX = 3
 
-Subject = Literal["fault", "guarantee", "scenario", "size", "fault set", "timeouts", "everything"]
+Subject = Literal["fault", "single fault", "guarantee", "scenario", "size", "fault set", "timeouts", "everything"]
 
 
 class CoverageGap(NamedTuple):
@@ -61,6 +69,8 @@ class CoverageGap(NamedTuple):
     @property
     def what(self) -> str:
         """A phrase for what was not tested, such as "the faults delay and reorder"."""
+        if self.subject == "single fault" and len(self.names) > NAMED_MAX:  # their table names them all
+            return self.brief
         names = join_with_and(list(self.names))
         own = {"size": f"clusters of {names} servers", "timeouts": f"{names} timeouts", "everything": "everything"}
         noun = f"{self.subject}s" if len(self.names) > 1 else self.subject
@@ -76,7 +86,9 @@ class CoverageGap(NamedTuple):
         return f"{self.what}: {self.why}"
 
 
-def gaps(plan: CampaignPlan, totals: Totals, verdict: CampaignVerdict) -> list[CoverageGap]:
+def gaps(
+    plan: CampaignPlan, totals: Totals, verdict: CampaignVerdict, overview: Iterable[SystemOverview]
+) -> list[CoverageGap]:
     """Returns everything that the campaign did not test, the most important gap first."""
     targets = {target.name: target for target in plan.targets}
     variants: dict[str, list[SystemResult]] = {}
@@ -90,7 +102,16 @@ def gaps(plan: CampaignPlan, totals: Totals, verdict: CampaignVerdict) -> list[C
     first = next(iter(untested.values()), [])
     common = [item for item in first if len(untested) > 1 and all(item in items for items in untested.values())]
     own = (_grouped(system, (item for item in items if item not in common)) for system, items in untested.items())
-    return sorted((gap for each in (*own, _grouped(ALL, common)) for gap in each), key=lambda gap: gap.rank)
+    # Each system has a table of its single faults, and the numbers should agree, so these are never merged.
+    unprobed = (_unprobed(system) for system in overview if system.counts.runs)
+    return sorted((gap for each in (*own, _grouped(ALL, common), *unprobed) for gap in each), key=lambda gap: gap.rank)
+
+
+def _unprobed(system: SystemOverview) -> list[CoverageGap]:
+    """Returns the gaps for a system's single faults that were never tried, and for those that were tried in vain."""
+    table = probe_table(system)
+    names = {_NOT_PROBED: tuple(table.names("not yet")), _INCOMPLETE: tuple(table.names("incomplete"))}
+    return [CoverageGap(system.name, "single fault", own, why) for why, own in names.items() if own]
 
 
 _Item = tuple[Subject, str, str]

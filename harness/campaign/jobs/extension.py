@@ -28,7 +28,7 @@ class ElectionCounting(ABC):
     timing: str
     """A sentence for the report that says from when until when a failover is timed."""
     role_names: Mapping[str, str]
-    """The labels of the roles in `nemesis.pairs`."""
+    """The labels of the roles in `nemesis.sweep.ROLES`."""
     target_names: Mapping[str, str]
     """The labels of the plug-in's target words."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from onethrone.harness.campaign.analysis import probe_table
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails
 from onethrone.harness.campaign.analysis.reruns import shown_verdict
@@ -19,7 +20,7 @@ def markdown(results: CampaignResults) -> str:
     """Returns the campaign's results as a Markdown document."""
     plan, totals, verdict = results.plan, results.totals, results.verdict
     about = f"Campaign {plan.name} ran from {date(totals.started_at)} to {date(totals.last_at)}."
-    parts = [f"## {text(verdict.summary.headline)}", _table(results), text(str(results.total))]
+    parts = [f"## {text(verdict.summary.headline)}", _systems(results), text(str(results.total))]
     if results.changes:
         parts.append(text(" ".join([str(results.changes), *results.changes.caveats])))
     parts += [_failure(about, results.folder) for about in results.failures]
@@ -28,6 +29,7 @@ def markdown(results: CampaignResults) -> str:
     parts.append(text(f"{about} Checked by Onethrone {version.full()}."))
     parts += [text(f"{results.names[target]}: {known.sentence}") for target, known in results.known_errors.items()]
     parts += [text(f"{name}: {covered.sentence}") for name, covered in results.reached.items()]
+    parts += _single_faults(results)
     if results.gaps:
         parts.append("### Not tested\n\n" + "\n".join(f"- {text(f'{gap.system}: {gap}')}" for gap in results.gaps))
     if verdict.inconclusive:
@@ -50,13 +52,30 @@ def _warnings(results: CampaignResults) -> list[str]:
     return parts
 
 
-def _table(results: CampaignResults) -> str:
+def _systems(results: CampaignResults) -> str:
     """Formats the table with a row for each system."""
     headings = ["System", "Verdict", "What happened", *results.total.cells]
     rows = [
         [system.name, shown_verdict(system.status), system.outcome, *system.counts.cells.values()]
         for system in results.overview
     ]
+    return _table(headings, rows)
+
+
+def _single_faults(results: CampaignResults) -> list[str]:
+    """Returns the paragraphs with each system's table of single faults and roles, or [] if no system has one."""
+    parts = []
+    for system in results.overview:
+        table = probe_table.probe_table(system)
+        if table.rows:
+            rows = [[fault, *(str(cell or "") for cell in cells)] for fault, cells in table.rows.items()]
+            parts.append(text(f"{system.name}: {system.counts.cells['Single faults']} probed."))
+            parts.append(_table(["Fault", *table.roles], rows))
+    return ["### Single faults", text(f"{probe_table.EXPLANATION} {probe_table.LEGEND}"), *parts] if parts else []
+
+
+def _table(headings: list[str], rows: list[list[str]]) -> str:
+    """Formats a Markdown table, and escapes its cells."""
     lines = [f"| {' | '.join(map(text, cells))} |" for cells in (headings, *rows)]
     return "\n".join([lines[0], "|---" * len(headings) + "|", *lines[1:]])
 

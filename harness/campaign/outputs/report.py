@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from onethrone.harness.campaign.analysis import failure_details, untested
+from onethrone.harness.campaign.analysis import failure_details, probe_table, untested
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.overview import SystemOverview
 from onethrone.harness.campaign.analysis.reruns import shown_verdict
@@ -22,7 +22,6 @@ from onethrone.harness.campaign.analysis.results import CampaignResults, read
 from onethrone.harness.campaign.analysis.totals import TIME_UP
 from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN, Coverage
 from onethrone.harness.campaign.outputs import figures, junit, summary_file
-from onethrone.harness.campaign.outputs.pair_grid import PairGrid, pair_grid
 from onethrone.harness.report.formatting import duration, thousands, timestamp, visible
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
@@ -50,14 +49,14 @@ class SystemView(NamedTuple):
 
 
 class OverviewView(NamedTuple):
-    """A system's row in the first table, and its grid of fault pairs."""
+    """A system's row in the first table, and its table of single faults."""
 
     row: SystemOverview
     release: str
     """The system's version."""
     failure: str
     """The id of its first failure's card; empty if it has none."""
-    grid: PairGrid | None
+    probes: probe_table.SingleFaultTable
 
 
 def write(campaign: Path, options: Mapping[str, Any] | None = None) -> None:
@@ -84,6 +83,8 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "verdict": verdict,
         "overview": [_overview(results, system) for system in results.overview],
         "total": results.total,
+        "probe_explanation": probe_table.EXPLANATION,
+        "probe_legend": probe_table.LEGEND,
         "describe_symptoms": symptoms.describe,
         "no_room_s": results.totals.no_room_s,
         "systems": [_system(results, system, summary) for system in verdict.systems],
@@ -104,10 +105,10 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
 
 
 def _overview(results: CampaignResults, system: SystemOverview) -> OverviewView:
-    """Returns a system's overview row with its version, the HTML id of its first failure, and its fault pair grid."""
+    """Returns a system's overview row with its version, the HTML id of its first failure, and its single faults."""
     total = results.totals.of(*(variant.target for variant in system.variants))
     cards = (f"f{n}" for n, failure in enumerate(results.verdict.failures, 1) if failure.name == system.name)
-    return OverviewView(system, total.system.partition(" ")[2], next(cards, ""), pair_grid(system, total.words))
+    return OverviewView(system, total.system.partition(" ")[2], next(cards, ""), probe_table.probe_table(system))
 
 
 def _system(results: CampaignResults, system: SystemResult, summary: dict[str, Any]) -> SystemView:

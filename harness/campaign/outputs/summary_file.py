@@ -6,12 +6,14 @@ for normal and shortened timeouts. The other counts are totals of the whole camp
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
 
 from onethrone.checker import catalog
+from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.harness.campaign.analysis.by_system import SystemResult, SystemWarning, impact
 from onethrone.harness.campaign.analysis.failure_details import FailureDetails, SmallestCase
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup
@@ -182,18 +184,24 @@ def _advice(details: FailureDetails) -> dict[str, Any]:
 
 
 def _measured(system: SystemResult) -> dict[str, Any]:
-    """Returns the JSON fields for a system's coverage: its faults, scenarios, snapshots and election times."""
+    """Returns the JSON fields for a system's coverage: its faults, probes, scenarios, snapshots and election times."""
     covered = system.counts.coverage
     return {
         "failovers": covered.failovers,
         "faults": covered.verified(),
         "faults_by_type": covered.faults,
         "scenarios": msgspec.to_builtins(covered.scenarios),
-        "pairs": {name: {"tried": reach.tried, "reached": reach.reached} for name, reach in covered.pairs.items()},
+        "probes": _attempts(covered.probes),
+        "pairs": _attempts(covered.pairs),
         "snapshots": covered.snapshots,
         "without_leader": _distribution(covered.without_leader()),
         "elections": {after: _distribution(times) for after, times in covered.elections.items()},
     }
+
+
+def _attempts(reaches: Mapping[str, Reach]) -> dict[str, Any]:
+    """Returns the JSON for how often each probe or pair was tried, and how often it was completed."""
+    return {name: {"tried": reach.tried, "reached": reach.reached} for name, reach in reaches.items()}
 
 
 def _distribution(times: Histogram | None) -> dict[str, Any] | None:

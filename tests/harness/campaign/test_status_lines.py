@@ -21,9 +21,8 @@ from tests.support.campaign_folders import PLAN_OF_ONE, failing, fake_campaign, 
 def test_a_campaign_that_only_waits_for_disk_space_keeps_saying_so(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    clock = SimpleNamespace(monotonic=lambda: times_s[-1])
     times_s, lines_at_s = [0], [0]
-    monkeypatch.setattr(progress, "time", clock)
+    monkeypatch.setattr(progress, "time", SimpleNamespace(monotonic=lambda: times_s[-1]))
     monkeypatch.setattr(controller, "STATUS_S", 0)
     plan = from_document({"hosts": {"ensembles": ["lab:3"]}, "budget": {"free_mb": 1e9}})
     session = controller.Controller(tmp_path, plan, SessionClock(3600), lambda _: None)

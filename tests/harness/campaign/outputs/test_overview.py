@@ -1,4 +1,4 @@
-"""A campaign's outputs agree on their counts, and the page shows each failure's timeline and the pairs of faults."""
+"""A campaign's outputs agree on their counts, and the page shows each failure's timeline and the single faults."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ import msgspec
 import pytest
 
 from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.checker.text.vocabulary import RAFT
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.analysis.probe_table import probe_table
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.planning.job_plan import pairs_by_target
 from onethrone.harness.campaign.planning.plan import Target
 from onethrone.harness.results import verdict_file
+from onethrone.nemesis.sweep import ROLES
 from tests.support.campaign_folders import (
     PLAN_OF_ONE,
     WITH_FAST_VARIANTS,
@@ -36,14 +39,17 @@ pytestmark = pytest.mark.needs_plugins
 DURING, AFTER = "partition-leader-with-crash-others", "crash-leader-then-crash-same"
 UNTRIED, NO_EFFECT = "partition-leader-then-crash-others", "crash-leader-with-crash-others"
 POSSIBLE = [DURING, AFTER, UNTRIED, NO_EFFECT]
+PROBED = {"kill-leader-probe": Reach(2, 2), "kill-follower-probe": Reach(1, 1), "disk-full-follower-probe": Reach(1, 0)}
+PROBES = [*PROBED, "disk-full-leader-probe", "partition-split-leader-probe"]
 
 
 def with_pairs(target: str, *codes: str) -> tuple[str, JobOutcome]:
-    """A run with two faults, one of two scenarios, and two of the `POSSIBLE` pairs."""
+    """A run with two faults, one of two scenarios, and two of the `POSSIBLE` pairs, and two of the `PROBES`."""
     _, run = run_of_target(target, *codes)
     run.coverage.faults = {"kill": {"leader": 2}}
     run.coverage.scenarios = {"stale-voter": Reach(1, 1), "long-partition": Reach(1, 0)}
     run.coverage.pairs = {DURING: Reach(1, 1), AFTER: Reach(2, 2), NO_EFFECT: Reach(1, 0)}
+    run.coverage.probes = PROBED
     return target, run
 
 
@@ -60,7 +66,9 @@ def campaign(tmp_path_factory: pytest.TempPathFactory) -> Path:
         ("etcd-fast", JobOutcome("discarded", error="it hung")),
     ]
     pairs = {target.name: POSSIBLE for target in WITH_FAST_VARIANTS}
-    folder = counted_campaign(tmp_path_factory.mktemp("results") / "nightly", WITH_FAST_VARIANTS, *runs, pairs=pairs)
+    probes = {target.name: [*PROBES, "fault-of-another-release-leader-probe"] for target in WITH_FAST_VARIANTS}
+    folder = tmp_path_factory.mktemp("results") / "nightly"
+    counted_campaign(folder, WITH_FAST_VARIANTS, *runs, pairs=pairs, probes=probes)
     with contextlib.closing(CampaignJournal(folder)) as journal:
         journal.write("over", why="interrupted")  # so the discarded run still waits for its rerun
     report.write(folder)
@@ -75,19 +83,20 @@ def table_rows(page: str, opening: str) -> list[list[str]]:
 
 def test_every_output_has_the_same_counts_under_the_same_names(campaign: Path) -> None:
     read, page = results.read(campaign), (campaign / "report.html").read_text()
-    headings = ["Runs", "Failed", "Inconclusive", "Discarded", "Failovers", "Faults", "Scenarios", "Fault pairs"]
-    pysyncobj = ["3", "2", "0", "0", "27", "6", "1 of 2", "2 of 4"]
-    etcd = ["3", "0", "2", "1", "9", "2", "1 of 2", "2 of 4"]
-    total = ["6", "2", "2", "1", "36", "8", "2 of 4", "4 of 8"]
+    headings = ["Runs", "Failed", "Inconclusive", "Discarded", "Failovers", "Faults"]
+    headings += ["Single faults", "Scenarios", "Fault pairs"]
+    pysyncobj = ["3", "2", "0", "0", "27", "6", "2 of 5", "1 of 2", "2 of 4"]
+    etcd = ["3", "0", "2", "1", "9", "2", "2 of 5", "1 of 2", "2 of 4"]
+    total = ["6", "2", "2", "1", "36", "8", "4 of 10", "2 of 4", "4 of 8"]
     verdicts = "6 runs (2 failed, 2 inconclusive), 1 discarded (hung, killed, or had host problems)"
-    tested = "36 failovers, 8 faults, 2 of 4 scenarios, 4 of 8 fault pairs"
+    tested = "36 failovers, 8 faults, 4 of 10 single faults probed, 2 of 4 scenarios, 4 of 8 fault pairs"
 
     assert texts('<span id="verdict">.*?</h1>', page) == [
         "FAILED: committed writes were lost in 2 of 3 runs of pysyncobj 0.3.14 "
         "(normal and shortened timeouts combined)."
     ]
     rows = table_rows(page, 'id="systems"')
-    assert [row[-8:] for row in rows] == [headings, pysyncobj, etcd, total]
+    assert [row[-9:] for row in rows] == [headings, pysyncobj, etcd, total]
     assert [row[2] for row in rows[1:3]] == [
         "Committed writes were lost in 2 runs.",
         "2 runs were inconclusive. Onethrone or its hosts failed in 1 run.",
@@ -107,7 +116,7 @@ def test_every_output_has_the_same_counts_under_the_same_names(campaign: Path) -
     )
 
     summary = json.loads((campaign / "summary.json").read_bytes())
-    keys = ("runs", "failed", "inconclusive", "discarded", "failovers", "faults", "scenarios", "pairs")
+    keys = ("runs", "failed", "inconclusive", "discarded", "failovers", "faults", "probes", "scenarios", "pairs")
     for fields, row in zip([*summary["overview"], summary["total"]], (pysyncobj, etcd, total), strict=True):
         assert [fields[key] for key in keys] == [int(cell.split()[0]) for cell in row]
     assert summary["runs"]["runs"] == sum(row["runs"] for row in summary["by_system"]) == 6
@@ -120,18 +129,42 @@ def test_a_passed_campaign_has_one_short_sentence_for_all_its_systems(tmp_path: 
     assert verdict.result == "PASSED: no violations were found in 4 runs of pysyncobj 0.3.14 and etcd 3.4.23."
 
 
-def test_the_grid_tells_tested_untested_and_impossible_pairs_apart(campaign: Path) -> None:
-    during, after, *_ = re.findall('<table class="grid">.*?</table>', (campaign / "report.html").read_text(), re.DOTALL)
-
-    def cells(table: str) -> list[tuple[str, str]]:
-        return re.findall(r'<td(?: class="(tested|open)"[^>]*)?>(\d*)</td>', table.partition("<tbody>")[2])
-
-    assert texts("<th .*?</th>", during)[1:] == [
-        *("same host", "all others", "First fault", "crash", "crash"),
-        *("leader", "crash", "partition"),
+def test_the_table_tells_probed_incomplete_untried_and_impossible_faults_apart(campaign: Path) -> None:
+    expected = [
+        ["Fault", "leader", "follower"],
+        ["disk-full", "not yet", "incomplete"],
+        ["kill", "6", "3"],
+        ["partition (split)", "not yet", ""],
     ]
-    assert cells(during) == [("", ""), ("open", ""), ("", ""), ("tested", "3")]
-    assert cells(after) == [("tested", "6"), ("", ""), ("", ""), ("open", "")]
+    assert table_rows((campaign / "report.html").read_text(), 'id="probes"') == expected
+    document = markdown.markdown(results.read(campaign)).replace("\\", "")
+    assert all(f"| {' | '.join(row)} |\n" in document for row in expected)
+    summary = json.loads((campaign / "summary.json").read_bytes())
+    assert summary["by_system"][0]["probes"]["disk-full-follower-probe"] == {"tried": 1, "reached": 0}
+    assert [gap["names"] for gap in summary["not_tested"] if gap["subject"] == "single fault"] == 2 * [
+        ["disk-full on the leader", "partition (split) on the leader"],
+        ["disk-full on the follower"],
+    ]
+
+
+def test_the_roles_have_the_words_of_the_system_or_of_its_election(tmp_path: Path) -> None:
+    (_, primary), (_, lease) = run_of_target("pysyncobj"), run_of_target("etcd")
+    primary.words = msgspec.structs.replace(RAFT, leader="primary", follower="replica")
+    lease.coverage.has_outside_contenders = True
+    probes = {name: [f"kill-{role}-probe" for role in ROLES] for name in ("pysyncobj", "etcd")}
+    runs = [("pysyncobj", primary), ("etcd", lease)]
+    read = results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[1::2], *runs, probes=probes))
+    assert [probe_table(system).roles for system in read.overview] == [
+        ["primary", "replica", "coordinators"],
+        ["lease holder", "waiting candidate", "lock service"],
+    ]
+
+
+def test_a_campaign_from_before_the_sweep_says_nothing_of_single_faults(tmp_path: Path) -> None:
+    report.write(old := counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], run_of_target("etcd")))
+    read = results.read(old)
+    for output in (terminal.result(read, verbose=True), markdown.markdown(read), (old / "report.html").read_text()):
+        assert " probed" not in output.rpartition("</style>")[2]
 
 
 def test_only_a_system_with_coordinators_has_pairs_that_hit_them() -> None:
