@@ -40,7 +40,7 @@ from onethrone.harness.campaign.jobs.fast_findings import Confirmations
 from onethrone.harness.campaign.jobs.outcome import JobOutcome, Signature
 from onethrone.harness.campaign.journal import Job, Measure, UnixTime, job_of
 from onethrone.harness.campaign.planning.swarm import Swarm
-from onethrone.harness.campaign.planning.sweep import Sweep
+from onethrone.harness.campaign.planning.sweep import SweepProgress
 from onethrone.harness.systems import registry
 
 TIME_UP = "the time is up"
@@ -134,7 +134,7 @@ class JournalState:
         """Worker -> number of combinations assigned to it."""
         self.swarms: defaultdict[str, Swarm] = defaultdict(Swarm)
         """By target."""
-        self.sweeps: defaultdict[str, Sweep] = defaultdict(Sweep)
+        self.sweeps: defaultdict[str, SweepProgress] = defaultdict(SweepProgress)
         """By target."""
         self.untestable: dict[str, Untestable] = {}
         """Target -> what its runs on hosts cannot test."""

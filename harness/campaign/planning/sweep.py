@@ -52,7 +52,7 @@ def sweep_time(length: RunLength, clock: SessionClock, turns: int) -> SweepTime:
     return SweepTime(length.limit_s(clock.left_s(), turns), ends_by_half_time=False)
 
 
-class Sweep:
+class SweepProgress:
     """Tracks how often each probe has been tried on one target, and picks the probes of its next run."""
 
     def __init__(self) -> None:

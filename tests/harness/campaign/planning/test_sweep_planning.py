@@ -14,7 +14,7 @@ from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.job_plan import plan_of
 from onethrone.harness.campaign.planning.plan import from_document
-from onethrone.harness.campaign.planning.sweep import Sweep, SweepTime, sweep_time
+from onethrone.harness.campaign.planning.sweep import SweepProgress, SweepTime, sweep_time
 from onethrone.harness.campaign.planning.time_limits import RunLength, SessionClock
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.results.timeline.timeline import InjectedFault
@@ -25,7 +25,9 @@ SIX_PROBES = SweepOptions(dict.fromkeys("abcdef", 1.0), probe_s=10.0, has_openin
 EARLY, LATE = SweepTime(20.0, ends_by_half_time=True), SweepTime(20.0, ends_by_half_time=False)
 
 
-def plan_runs(sweep: Sweep, times: list[SweepTime], options: SweepOptions = SIX_PROBES, seed: int = 0) -> list[Job]:
+def plan_runs(
+    sweep: SweepProgress, times: list[SweepTime], options: SweepOptions = SIX_PROBES, seed: int = 0
+) -> list[Job]:
     jobs = [make_job(seed + number) for number in range(len(times))]
     for job, sweep_time_left in zip(jobs, times, strict=True):
         job.probes = sweep.choose(job, options, sweep_time_left)
@@ -38,22 +40,22 @@ def pattern(jobs: list[Job]) -> str:
 
 
 def test_the_first_runs_have_each_probe_once_and_later_the_sweep_has_every_fourth_run() -> None:
-    jobs = plan_runs(Sweep(), [EARLY] * 24)
+    jobs = plan_runs(SweepProgress(), [EARLY] * 24)
     assert pattern(jobs) == "SSS............S...S...S"
     assert sorted(name for job in jobs[:3] for name in job.probes) == list("abcdef")
 
 
 def test_an_unfinished_sweep_stops_at_half_time() -> None:
-    assert pattern(plan_runs(Sweep(), [EARLY, EARLY, LATE, LATE])) == "SS.."
+    assert pattern(plan_runs(SweepProgress(), [EARLY, EARLY, LATE, LATE])) == "SS.."
 
 
 def test_the_scenarios_of_a_plug_in_go_before_the_sweep() -> None:
-    assert pattern(plan_runs(Sweep(), [EARLY] * 2, SIX_PROBES._replace(has_opening=True))) == ".S"
+    assert pattern(plan_runs(SweepProgress(), [EARLY] * 2, SIX_PROBES._replace(has_opening=True))) == ".S"
 
 
 def test_the_seed_decides_the_order_and_a_much_higher_weight_comes_first() -> None:
     options = SIX_PROBES._replace(weights=SIX_PROBES.weights | {"f": 2.0})
-    firsts = [plan_runs(Sweep(), [EARLY], options, seed)[0].probes for seed in (1, 1, 2, 3, 4)]
+    firsts = [plan_runs(SweepProgress(), [EARLY], options, seed)[0].probes for seed in (1, 1, 2, 3, 4)]
     assert firsts[0] == firsts[1]
     assert len(set(firsts)) > 1
     assert {probes[0] for probes in firsts} == {"f"}
@@ -61,7 +63,7 @@ def test_the_seed_decides_the_order_and_a_much_higher_weight_comes_first() -> No
 
 @pytest.mark.parametrize(("tried", "is_aborted", "again"), [(1, False, 1), (2, False, 0), (0, True, 2), (0, False, 0)])
 def test_the_probes_that_a_run_did_not_get_to_are_planned_again(tried: int, is_aborted: bool, again: int) -> None:
-    sweep = Sweep()
+    sweep = SweepProgress()
     first, _, _ = plan_runs(sweep, [EARLY] * 3)
     sweep.count(first, first.probes[:tried], is_aborted=is_aborted)
     (following,) = plan_runs(sweep, [EARLY])
