@@ -16,7 +16,7 @@ The rules:
     could repair the damage that it is looking for.
 4.  No step reads. The workload asks each server for the latest acknowledged write whenever that server is elected or
     restarts (`harness.workloads.registers`), and the probe waits for the cluster to converge after both.
-5.  If `max_down` forbids a step, or the run lacks its fault types, the probe does what it can without that step.
+5.  With `max_down`, the failover only takes out the leader. A step is left out if the run lacks its fault types.
 
 Example: a probe for three servers that can only be killed. The fault is s1, and s4 is the restart.
 
@@ -64,6 +64,8 @@ TAKES_SERVER_OUT = ("down", "paused", "drops")
 """The effects to which the cluster has to react, for example with a failover."""
 WRITES = 200
 """The number of extra writes during a fault. They are enough to need new disk blocks, and to leave a server behind."""
+REPLICA_REJOIN_S = 12.0
+"""About how long a replica has to follow its primary again before it can be promoted."""
 
 _ONE_OF_MANY = ("follower", "followers", "minority", "random", "previous-leader")
 _NAME = re.compile(rf"(?:(partition)-({'|'.join(PARTIAL_SHAPES)})|(.+))-({'|'.join(ROLES)})-probe")
@@ -153,7 +155,8 @@ class SweepRules(GeneratorRules):
 
     def probe_s(self, context: Context) -> float:
         """Returns about how many seconds a probe takes: a few failure detections, and the waits for restarts."""
-        return 5 * context.timeout_s + 2 * context.settle_s
+        rejoining_s = 2 * REPLICA_REJOIN_S if context.primary else 0.0
+        return 5 * context.timeout_s + 2 * context.settle_s + rejoining_s
 
     def hold_and_heal(self, script: ScenarioScript, probe: Probe, fault: str) -> None:
         """Keeps the single fault, whose reference is `fault`, active until the cluster has reacted, and stops it."""
@@ -167,37 +170,28 @@ class SweepRules(GeneratorRules):
             script.converge()
         script.stop(fault, load)
 
-    def probe(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
-        """Adds the steps after the fault has healed. `affected` is a reference to the server that it hit."""
-        context = script.context
-        script.converge()
-        if context.primary or context.max_down is not None or not script.available(CRASH + PARTITION):
-            self._fail_over_and_heal(script, probe, affected)
-        else:
-            # The minority stays out, so the cluster has no quorum until the affected server is back from its restart.
-            scenarios.make_leader(script, affected)
-        self.restart(script, probe, affected)
+    def force_failover(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
+        """Adds the steps that make the cluster depend on the affected server, whose reference is `affected`.
 
-    def _fail_over_and_heal(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
-        """Takes out the leader, along with the hosts that could stand in for the affected server in the failover."""
-        out = [self.take_out(script, LEADER, "leader")]
-        if script.context.max_down is None and (stand_ins := _stand_ins(script.context, probe.role, affected)):
-            out.append(self.take_out(script, COORDINATORS if probe.role == COORDINATORS else FOLLOWER, stand_ins))
+        The hosts that this takes out stay out during the restart, so the cluster needs that server again afterward.
+        """
+        if not script.context.primary and script.available(CRASH + PARTITION):
+            scenarios.make_leader(script, affected)
+            return
+        self.take_out(script, LEADER, "leader")
+        if stand_ins := _stand_ins(script.context, probe.role, affected):
+            self.take_out(script, COORDINATORS if probe.role == COORDINATORS else FOLLOWER, stand_ins)
         script.sleep(DETECTED / 2)
-        script.converge()
-        script.stop(*out)
-        script.converge()
 
     def take_out(self, script: ScenarioScript, role: str, targets: str) -> str:
         """Crashes or isolates `targets`, which have this role. Returns the fault's reference, or "" if it cannot."""
         return self._start(script, CRASH + PARTITION, role, targets)
 
     def restart(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
-        """Restarts the affected server if the run can, and waits until the cluster has converged with it."""
+        """Restarts the affected server, if the run has a fault type for that."""
         restart = self._start(script, scenarios.hard_crash(script), probe.role, affected)
         script.sleep(scenarios.BRIEF)
         script.stop(restart)
-        script.converge()
 
     def _start(self, script: ScenarioScript, fault_types: Sequence[str], role: str, targets: str) -> str:
         """Like `ScenarioScript.maybe`, for targets with references, which do not tell the script their role."""
@@ -244,7 +238,17 @@ def _write(probe: Probe, script: ScenarioScript) -> None:
         raise Impossible(needs="a fault that hits a single server")
     fault = script.add(spec)
     rules.hold_and_heal(script, probe, fault)
-    rules.probe(script, probe, f"{fault}.1" if probe.shape == "split" else fault)
+    script.converge()
+    affected = f"{fault}.1" if probe.shape == "split" else fault
+    if context.max_down is None:
+        rules.force_failover(script, probe, affected)
+    else:  # one server at a time is within any limit
+        leader = rules.take_out(script, LEADER, str(rules.target(context, LEADER)))
+        script.converge()
+        script.stop(leader)
+    script.converge()
+    rules.restart(script, probe, affected)
+    script.converge()
 
 
 def _suits_shape(context: Context, probe: Probe) -> bool:

@@ -55,26 +55,14 @@ class LeaseSweep(SweepRules):
         else:
             script.sleep(OUTLASTS_LEASE)  # a degraded holder may keep its lease, so there is no failover to wait for
         script.stop(fault)
+        script.sleep(DETECTED)  # until the sessions from before the fault have expired
 
-    def probe(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
-        script.sleep(DETECTED)
-        script.converge()
-        out = self._force_failover(script, probe, affected)
-        script.converge()
-        if script.context.max_down is not None:  # the restart would be one server too many
-            script.stop(*out)
-            script.converge()
-        self.restart(script, probe, affected)
-
-    def _force_failover(self, script: ScenarioScript, probe: Probe, affected: str) -> list[str]:
-        """Takes out the hosts without which the lease depends on the affected one, and returns their faults."""
-        roles = roles_in(script.context)
-        if script.context.max_down is not None:
-            return [self.take_out(script, LEADER, WORKING)]
+    def force_failover(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
         if probe.role != COORDINATORS:
-            return [self.take_out(script, FOLLOWER, f"{CANDIDATES} except {affected}")]
-        out = []
+            self.take_out(script, FOLLOWER, f"{CANDIDATES} except {affected}")
+            return
+        roles = roles_in(script.context)
         # The replicas of a database do not vote, and its failover would only lose the lock by design.
         if (minority := (roles.stores - 1) // 2) and not roles.store_detect_s:
-            out.append(self.take_out(script, COORDINATORS, several(minority, f"voter except {affected}")))
-        return [*out, self.take_out(script, LEADER, WORKING)]
+            self.take_out(script, COORDINATORS, several(minority, f"voter except {affected}"))
+        self.take_out(script, LEADER, WORKING)
