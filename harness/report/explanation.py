@@ -85,6 +85,8 @@ class Explanation(NamedTuple):
     context: str = ""
     """What introduces the lines: the sum for a deadline, whether the cause is known, and the roles at the start."""
     logs: Sequence[LogDifference] = ()
+    began: int | None = None
+    """When the harm began, or the servers to inspect stopped working before it, in nanoseconds since the run began."""
 
     def __str__(self) -> str:
         """Returns the explanation as plain text."""
@@ -151,6 +153,7 @@ def explain_violation(evidence: RunEvidence, finding: ViolationRecord, is_brief:
         _focus(window.harm, lines, timeline.now),
         visible(" ".join(filter(None, context))),
         [] if is_brief else list(log_differences(evidence, finding, window)),
+        min(window.moments),
     )
 
 

@@ -5,11 +5,12 @@ Such a run takes minutes and does not fail every time, which leads to these rule
 
 1.  A case fails if `failures` of its `tries` runs violate the guarantee. An inconclusive run is not a failure. A run
     that was short of CPU time and found no violation does not count as a try, and is repeated.
-2.  The likeliest subsets of the faults come first (`harness.reproduce.shrink_on_hosts.suspects`). The whole schedule
-    runs only if none of them fails. A case without faults is tried only if the violation came before any fault.
+2.  The likeliest subsets of the faults come first (`harness.reproduce.shrink_on_hosts.suspects`). Once one of them has
+    failed, the others are tried within it. The whole schedule runs only if none of them fails. A case without faults
+    is tried only if the violation came before any fault.
 3.  The search aims at the worst guarantee that is violated again. It also keeps the smallest case of every other
     violated guarantee, and *confirms* each case by running it `CONFIRMATIONS` times to get a failure rate. Part of the
-    budget is reserved for that.
+    budget is reserved for that, once the likeliest subsets have been tried.
 4.  The most rewarding steps come first, and each ends with a confirmation. A quick step, without idle time or second
     tries, removes faults, waits and servers. It is repeated for the other guarantees. Then comes a thorough removal of
     faults, and finally the faults are simplified. Times are not shortened one by one, which would take hundreds of
@@ -66,6 +67,7 @@ from onethrone.harness.runs.series.record import RunRecord
 from onethrone.harness.runs.series.runner import JOURNAL, Series, SeriesRequest, program_hash
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.util.terminal.progress import Progress, working
+from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
 
 CASES = "cases"
@@ -109,9 +111,9 @@ class HostSearch:
         self._plan, self._original, self._guarantees, self._folder = plan, schedule, guarantees, series.folder
         self._effort, self._log, self._started = effort, log, time.monotonic()
         self._codes = suspects.codes if self._keeps_cause else suspects.required_codes
+        self._suspects = suspects
         until_violation = [] if suspects.before is None else [self._reduced(suspects.before)]
         self._reruns = [*until_violation, schedule]
-        self._guesses = [self._reduced(guess) for guess in suspects.guesses]
         self._needs_faults = bool(schedule.faults) and suspects.before != frozenset()
         self._series, self._program = series, program_hash(plan)
         self._runs_max = len(self._runs) + effort.runs_max
@@ -155,10 +157,11 @@ class HostSearch:
         Raises BudgetSpent.
         """
         worst, quick, thorough = self._guarantees[0], self._effort.failures, self._effort.tries
-        for schedules, tries in ((self._guesses if self._needs_faults else [], quick), (self._reruns, thorough)):
-            for number in range(len(schedules)):
-                if not self._smallest(worst):
-                    self._fails(schedules[number:], worst, tries)
+        if self._needs_faults:
+            self._try_guesses(worst, quick)
+        for number in range(len(self._reruns)):
+            if not self._smallest(worst):
+                self._fails(self._reruns[number:], worst, thorough, self._may_explore)
         aim = next((guarantee for guarantee in self._guarantees if self._smallest(guarantee)), "")
         if not aim:
             self._confirm()
@@ -170,6 +173,25 @@ class HostSearch:
         self._shrink(aim, [passes.fewer_faults], thorough)
         if not self._keeps_cause:
             self._shrink(aim, [passes.simpler_faults, passes.plainer_params], quick)
+
+    def _try_guesses(self, guarantee: str, tries: int) -> None:
+        """Tries the suspects in order, each within the guarantee's smallest case so far. Raises BudgetSpent.
+
+        They may use the budget's reserve, because a case of three faults is worth more than the rate of a larger one.
+        """
+        guesses = self._suspects.guesses
+        for number in range(len(guesses)):
+            smallest = self._smallest(guarantee)
+            kept = {fault.id for fault in (smallest or self._original).faults}
+            parts = [self._reduced(guess & kept) for guess in guesses[number:]]
+            promising = [
+                part
+                for part in parts
+                if not all(FAULT_TYPES[fault.type].is_load for fault in part.faults)
+                and (smallest is None or len(part.faults) < len(kept))
+            ]
+            if parts[0] in promising:
+                self._fails(promising, guarantee, tries, self._has_budget)
 
     def _shrink(
         self, guarantee: str, steps: Sequence[passes.Pass], tries: int, *, always_condensed: bool = False
@@ -192,7 +214,7 @@ class HostSearch:
             if condenses:
                 schedules = [condensed(schedule, self._time_unit_s) for schedule in schedules]
             # `Search` expects the failing seeds. Runs on hosts have none, so the dummy seed 0 reports a failure.
-            return (0,) if self._fails(schedules, guarantee, tries) else ()
+            return (0,) if self._fails(schedules, guarantee, tries, self._may_explore) else ()
 
         search = Search(_case(smallest), fails, prefetch=prefetch)
         search.run(steps)
@@ -202,16 +224,16 @@ class HostSearch:
 
     def _reduced(self, ids: Collection[str]) -> Schedule:
         """Returns the original schedule with only the faults that have these ids, and without idle time."""
-        return condensed(
-            self._original.only(fault for fault in self._original.faults if fault.id in ids), self._time_unit_s
-        )
+        part = self._suspects.reduced(self._original, ids)
+        return condensed(part, self._time_unit_s)
 
     # ---- runs --------------------------------------------------------------------------------------------------------
 
-    def _fails(self, schedules: Sequence[Schedule], guarantee: str, tries: int) -> bool:
+    def _fails(self, schedules: Sequence[Schedule], guarantee: str, tries: int, may_start: Callable[[], bool]) -> bool:
         """Runs the first schedule up to `tries` times, and returns True if it fails often enough.
 
-        Spare labs start on the other schedules, which are likely to be needed next. Raises BudgetSpent.
+        Spare labs start on the other schedules, which are likely to be needed next. Raises BudgetSpent if it needs
+        another run, and `may_start` returns False.
         """
 
         def wanted() -> Iterator[Schedule]:
@@ -219,12 +241,12 @@ class HostSearch:
                 if self._has_failed(schedule, guarantee):
                     return
                 while self._is_open(schedule, guarantee, tries) and self._begun(schedule, guarantee) < tries:
-                    if not self._may_explore():
+                    if not may_start():
                         return
                     yield schedule
 
         while self._is_open(schedules[0], guarantee, tries):
-            if not self._may_explore() or not self._advance(wanted(), guarantee):
+            if not may_start() or not self._advance(wanted(), guarantee):
                 raise BudgetSpent
         return self._has_failed(schedules[0], guarantee)
 
@@ -233,7 +255,7 @@ class HostSearch:
 
         def wanted() -> Iterator[Schedule]:
             for guarantee, schedule in self._unconfirmed():
-                while self._begun(schedule, guarantee) < CONFIRMATIONS and min(self._left()) > 0:
+                while self._begun(schedule, guarantee) < CONFIRMATIONS and self._has_budget():
                     yield schedule
 
         while (cases := self._unconfirmed()) and self._advance(wanted(), cases[0][0]):
@@ -314,6 +336,10 @@ class HostSearch:
         """Returns what is left of the budget: the seconds in which runs may still start, and the number of runs."""
         left_s = self._started + self._effort.budget_s - time.monotonic()
         return left_s, self._runs_max - len(self._runs) - len(self._series.running)
+
+    def _has_budget(self) -> bool:
+        """Returns True if the budget allows another run."""
+        return min(self._left()) > 0
 
     def _may_explore(self) -> bool:
         """Returns True if the budget allows trying another case, after reserving enough for confirmations.

@@ -201,6 +201,18 @@ def test_the_suspects_come_before_the_whole_schedule(shrink: Callable[..., Shrun
 
 @pytest.mark.needs_plugins
 @pytest.mark.slow
+def test_later_suspects_narrow_the_first_case_that_fails_before_it_is_confirmed(
+    shrink: Callable[..., ShrunkOnHosts],
+) -> None:
+    guesses = ("f1 f2 f3", "f1 f2 f3 f4", "f4", "f2 f3 f4", "f2 f4")
+    hosts = Hosts({"f2"})
+    shrink(hosts, suspects=Suspects(guesses=tuple(frozenset(guess.split()) for guess in guesses)), runs_max=3)
+    tried = [" ".join(fault.id for fault in schedule.faults) for schedule in hosts.schedules]
+    assert tried == ["f1 f2 f3", "f2 f3", "f2"]
+
+
+@pytest.mark.needs_plugins
+@pytest.mark.slow
 def test_wrong_suspects_cost_runs_but_not_the_result(shrink: Callable[..., ShrunkOnHosts]) -> None:
     result = shrink(Hosts({"f4"}), suspects=Suspects(frozenset({"f1", "f2"}), (frozenset({"f1"}),)))
     assert (result.faults, result.reproduced, result.reruns) == (1, 1, 3)
@@ -316,7 +328,7 @@ def test_the_suspects_of_a_real_run_are_few_and_began_before_the_violation(
     monkeypatch.chdir(tmp_path)
     run = unpack("real-system")
     verdict, whole = check(run), schedules.load(run / "schedule.json")
-    before, guesses, _, _ = find_suspects(run, verdict, whole, verdict.violations[0].guarantee)
+    before, guesses, *_ = find_suspects(run, verdict, whole, verdict.violations[0].guarantee)
     assert before is not None
     assert guesses
     assert all(guess <= before for guess in guesses[:1])
