@@ -5,7 +5,8 @@ that is created on this machine has many workers, and as many of them are active
 (`harness.runs.series.pool`). Each run on another machine (`jobs.remote`) gets a temporary worker too. One more
 worker replays and shrinks failures of the built-in server in the simulator.
 
-A run uses one lab. A shrink begins with one, and gets each lab that becomes free until it has half of them.
+A run uses one lab. Only one shrink uses this machine's labs at a time. It begins with one lab, and gets each lab that
+becomes free until it has half of them.
 
 Example: the pool allows four labs, and a run fails. Its lab goes to the shrink, and so does that of the next run that
 ends. The other two labs go on with ordinary runs.
@@ -35,7 +36,7 @@ class EnsembleState:
     prepared: set[str] = field(default_factory=set)
     """The targets that have had a run here in this session, and so have nothing left to download."""
     shrinking_s: float = 0.0
-    """The time that all shrinks on these hosts took in this session."""
+    """The time that all shrinks of these workers took in this session."""
     out_of_time: bool = False
     """True if no further run would finish before the end of the session."""
     backoff_until: float = 0.0
@@ -71,6 +72,10 @@ class Worker:
     def takes_runs(self, now: float) -> bool:
         """Returns True if the worker has hosts, and is not backing off at the time `now`."""
         return self.has_hosts and now >= self.shared.backoff_until
+
+    def competes_with(self, other: Worker) -> bool:
+        """Returns True if both workers use the same hosts, or the labs of the same machine."""
+        return self.name == other.name or (self.pool is not None and self.pool is other.pool)
 
     def abandon_job(self) -> None:
         """Kills the worker's job. For a remote job, it drops the whole machine and its jobs, as it may not respond."""
@@ -118,17 +123,12 @@ def being_rerun(workers: Collection[Worker]) -> list[str]:
     return [job.repeats for job in jobs if job.repeats]
 
 
-def shrink_with_fewest_labs(workers: Collection[Worker]) -> Worker | None:
-    """Returns the worker whose running shrink has the fewest local labs, or None if no shrink uses local labs."""
-    return min(_shrinking_in_labs(workers), key=lambda worker: worker.labs, default=None)
+def shrink_in_labs(workers: Collection[Worker]) -> Worker | None:
+    """Returns the worker that shrinks a failure in labs on this machine, if there is one."""
+    return next((worker for worker in workers if worker.pool is not None and worker.is_shrinking), None)
 
 
-def are_shrinks_owed_a_lab(workers: Collection[Worker]) -> bool:
-    """Returns True if shrinks are running, and with one more lab would still have at most half of the labs in use."""
-    granted = sum(worker.labs for worker in _shrinking_in_labs(workers))
-    return granted > 0 and 2 * (granted + 1) <= labs_in_use(workers) + 1
-
-
-def _shrinking_in_labs(workers: Collection[Worker]) -> list[Worker]:
-    """Returns the workers that shrink a failure in labs on this machine."""
-    return [worker for worker in workers if worker.pool is not None and worker.is_shrinking]
+def is_shrink_owed_a_lab(workers: Collection[Worker]) -> bool:
+    """Returns True if a shrink is running, and with one more lab would still have at most half of the labs in use."""
+    shrink = shrink_in_labs(workers)
+    return shrink is not None and 2 * (shrink.labs + 1) <= labs_in_use(workers) + 1

@@ -19,10 +19,10 @@ from onethrone.harness.campaign.planning.time_limits import (
 from onethrone.harness.campaign.workers import (
     EnsembleState,
     Worker,
-    are_shrinks_owed_a_lab,
     being_rerun,
+    is_shrink_owed_a_lab,
     labs_in_use,
-    shrink_with_fewest_labs,
+    shrink_in_labs,
 )
 from onethrone.harness.runs.series.pool import LabPool
 from onethrone.harness.util.formats import durations
@@ -84,10 +84,10 @@ class JobDispatcher:
     def _use_free_lab(self, worker: Worker, pool: LabPool) -> None:
         """Uses the capacity for one more lab: starts the worker's next job, or lets a running shrink use the lab.
 
-        Shrinks come first while they have less than half of the labs, unless a target still awaits its first run. They
-        also get the lab if the worker has no time left for a run. The lab may stay unused.
+        A shrink comes first while it has less than half of the labs, unless a target still awaits its first run. It
+        also gets the lab if the worker has no time left for a run. The lab may stay unused.
         """
-        shrink, is_owed = shrink_with_fewest_labs(self._session.workers), are_shrinks_owed_a_lab(self._session.workers)
+        shrink, is_owed = shrink_in_labs(self._session.workers), is_shrink_owed_a_lab(self._session.workers)
         if not is_owed or self._state.in_first_round(worker.name):
             self._assign(worker)
         if worker.child is not None:
@@ -105,7 +105,10 @@ class JobDispatcher:
         shrinks = self._shrinks.due(worker) if takes_work else []
         if waiting is not None and (waiting.exited or not shrinks):
             self._state.waiting.remove(waiting)
-            self._supervisor.start(worker, waiting)
+            if waiting.job.kind == "shrink" and self._session.left_for_shrinking_s(worker) <= 0:
+                self._state.count_follow_up(waiting.job, 0, "the campaign's time for shrinking was used up")
+            else:
+                self._supervisor.start(worker, waiting)
         elif shrinks:
             if shrink := self._shrinks.take(worker, shrinks):
                 self._supervisor.start(worker, shrink)

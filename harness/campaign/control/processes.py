@@ -81,8 +81,9 @@ class JobProcesses:
             deadline_s, step = worker.limit_s - host_shrink.HEALING_S, "shrinking"
         else:
             shutil.rmtree(follow_up.shrunk_folder(self._session.folder, job), ignore_errors=True)
+            left_s = min(self._session.time.left_s(), self._session.left_for_shrinking_s(worker))
+            budget_s, step = max(1.0, min(limits.shrink_s, left_s)), job.kind
             # After its search, `shrink` still has to save the result.
-            budget_s, step = max(1.0, min(limits.shrink_s, self._session.time.left_s())), job.kind
             deadline_s = limits.replay_s if job.kind == "replay" else budget_s + 2 * limits.slack_s
         argv = follow_up.arguments(job, self._session.folder, budget_s, worker.pool.maximum if worker.pool else 1)
         child = ChildProcess(argv, folder, limits.end_s, environment=lab_grant.environment(folder))

@@ -59,6 +59,18 @@ class CampaignSession:
             unstarted += 1
         return max(1, math.ceil(unstarted / max(1, labs_at_start(self.plan, worker.name))))
 
+    def left_for_shrinking_s(self, worker: Worker) -> float:
+        """Returns the seconds that are left of `[shrink] share` on the worker's hosts, or in the simulator.
+
+        All ensembles in this machine's labs have one share together, because they take labs from the same runs.
+        """
+        spent_s = {
+            each.name: each.shared.shrinking_s
+            for each in self.workers
+            if worker.competes_with(each) and not each.machine
+        }
+        return self.plan.shrink.share * self.time.length_s - sum(spent_s.values())
+
     def wait_for_healing(self, job: Job, silent_s: float = 0.0) -> None:
         """Pauses the ensemble of a killed job until its hosts have cleaned up by themselves.
 

@@ -34,10 +34,10 @@ class ShrinkQueue:
     def due(self, worker: Worker) -> list[PendingJob]:
         """Returns the queued shrink jobs that this worker may choose from now.
 
-        The list is empty on a remote machine, and while the same group of hosts shrinks another failure. Except for the
+        The list is empty on a remote machine, and while the same hosts or labs shrink another failure. Except for the
         campaign's first shrink, it is also empty while a target awaits its first run and there is time for runs.
         """
-        if worker.machine or any(each.name == worker.name and each.is_shrinking for each in self._session.workers):
+        if worker.machine or any(worker.competes_with(each) and each.is_shrinking for each in self._session.workers):
             return []
         is_first = not any(group.follow_ups for group in self._state.totals.groups.values())
         if self._state.in_first_round(worker.name) and not is_first and not worker.shared.out_of_time:
@@ -49,9 +49,8 @@ class ShrinkQueue:
         totals = self._state.totals
         pending = min(waiting, key=lambda each: host_shrink.urgency(each.job, totals))
         self._state.waiting.remove(pending)
-        share_s = self._session.plan.shrink.share * self._session.time.length_s - worker.shared.shrinking_s
         targets = len({each.job.target for each in waiting})
-        left_s = min(share_s, self._session.time.left_s(STOP))
+        left_s = min(self._session.left_for_shrinking_s(worker), self._session.time.left_s(STOP))
         budget_s = host_shrink.budget_s(pending.job, totals, self._session.plan, left_s, targets)
         if skipped := host_shrink.reason_to_skip(pending.job, totals, self._session.plan, budget_s):
             self._state.count_host_shrink(pending.job, skipped)
@@ -82,7 +81,7 @@ class ShrinkQueue:
             shrink.labs = labs
 
     def take_back_a_lab(self) -> None:
-        """Takes a lab away from each shrink that has several, because the machine is short of CPU time."""
+        """Takes a lab away from a shrink that has several, because the machine is short of CPU time."""
         for worker in self._session.workers:
             if worker.is_shrinking and worker.labs > 1:
                 self.grant_labs(worker, worker.labs - 1)

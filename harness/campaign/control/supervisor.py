@@ -133,6 +133,8 @@ class JobSupervisor:
                 self._shrinks.on_exit(worker, job, code, why)
             else:
                 worker.pending = None
+                if job.kind == "shrink":
+                    worker.shared.shrinking_s += self._session.clock.now() - worker.started_at
                 if why != INTERRUPTED:  # otherwise the next session starts it again
                     self._state.count_follow_up(job, code, why)
 

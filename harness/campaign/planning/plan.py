@@ -237,12 +237,12 @@ class ProcessDeadlines(msgspec.Struct, frozen=True):
 
 
 class Shrink(msgspec.Struct, frozen=True):
-    """`[shrink]`: how much time the hosts may spend on reproducing and shrinking failures of real systems."""
+    """`[shrink]`: how much time a campaign may spend on reproducing and shrinking failures."""
 
-    share: Annotated[float, Meta(ge=0, le=1)] = 0.5
-    """Time for all failures together, as a fraction of the campaign's length. 0 disables shrinking on hosts."""
+    share: Annotated[float, Meta(ge=0, le=1)] = 0.25
+    """Time for all failures together, as a fraction of the campaign's length. 0 disables shrinking."""
     limit_s: Annotated[float, Meta(gt=0, le=DAY_S)] = 1800.0
-    """Maximum time per failure, in seconds."""
+    """Maximum time per failure on hosts, in seconds."""
 
 
 class Budget(msgspec.Struct, frozen=True):

@@ -125,7 +125,7 @@ bug = "half-quorum"
 every = 100                   # runs between two self-tests
 
 [shrink]                      # each new failure of a real system is reproduced and shrunk on its hosts
-share = 0.5                   # maximum fraction of the campaign's length spent on shrinking; 0 disables it
+share = 0.25                  # maximum fraction of the campaign's length spent on shrinking; 0 disables it
 limit_s = 1800.0              # maximum time per failure
 
 [deadlines]                   # seconds after which a stuck process is stopped; its history is still checked

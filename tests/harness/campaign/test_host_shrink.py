@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,7 +19,7 @@ from onethrone.harness.campaign.control.processes import JobProcesses
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
-from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.journal import SIMULATOR, Job
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Shrink, from_document, with_hosts
 from onethrone.harness.campaign.planning.time_limits import SessionClock
 from onethrone.harness.campaign.state import CampaignState
@@ -170,6 +171,44 @@ def test_the_first_failure_is_shrunk_at_once_and_within_the_limit_of_labs(
     finally:
         controller._stop_all_and_wait()
         controller.state.close()
+
+
+@pytest.mark.parametrize(("spent_s", "limit_s"), [(0, 120), (50, 70), (120, None)])
+def test_all_labs_together_shrink_for_a_quarter_of_the_campaign_and_one_failure_at_a_time(
+    tmp_path: Path, spent_s: float, limit_s: float | None
+) -> None:
+    plan = from_document({"hosts": {"ensembles": ["lab:3", "lab:5"], "jobs": 1}, "targets": TARGETS})
+    controller = Controller(tmp_path, plan, SessionClock(480), lambda _: None)
+    with contextlib.closing(controller.state):
+        fail(controller.state, "first", "lost-write")
+        worker, other, _ = controller._session.workers
+        other.shared.shrinking_s, other.pending = spent_s, controller.state.waiting[0]
+        assert controller._shrinks.due(worker) == []
+        other.pending = None
+        taken = controller._shrinks.take(worker, controller._shrinks.due(worker))
+        assert (taken and worker.limit_s) == limit_s
+
+
+@pytest.mark.parametrize(("spent_s", "budgets"), [(20, ["100s"]), (120, [])])
+def test_the_simulator_shrinks_for_a_quarter_of_the_campaign(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spent_s: float, budgets: list[str]
+) -> None:
+    started: list[str] = []
+
+    def start(argv: list[str], *_: Any, **__: Any) -> ChildProcess:
+        started.append(argv[argv.index("--budget") + 1])
+        raise OSError
+
+    monkeypatch.setattr("onethrone.harness.campaign.control.processes.ChildProcess", start)
+    controller = Controller(tmp_path, PLAN, SessionClock(480), lambda _: None)
+    with contextlib.closing(controller.state):
+        found = fail(controller.state, "first", "lost-write")
+        assert found is not None
+        controller.state._plan(msgspec.structs.replace(found, id="simulated", worker=SIMULATOR))
+        simulator = controller._session.workers[-1]
+        simulator.shared.shrinking_s = spent_s
+        controller._dispatcher._assign(simulator)
+        assert (started, "simulated" in controller.state.totals.pending) == (budgets, False)
 
 
 def session(folder: Path, plan: CampaignPlan) -> FollowUp:
