@@ -31,12 +31,13 @@ from onethrone.checker.verdict import check_guarantees, gc_paused
 from onethrone.checker.violations.impact import worst_first
 
 
-def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecord]:
+def certain_failures(ops: Iterable[Op], known_until: int, *, is_flushed: bool = False) -> list[ViolationRecord]:
     """Returns the violations that no later op can explain, worst first.
 
     Args:
         ops: The history so far.
         known_until: The run time, in ns, up to which all reports have arrived. Later violations are left out.
+        is_flushed: Whether the hosts have just sent the reports that they had buffered.
 
     Raises:
         InvalidValue: An op is malformed.
@@ -45,7 +46,7 @@ def certain_failures(ops: Iterable[Op], known_until: int) -> list[ViolationRecor
         record = load_record(ops)
         delays = delays_of(record.run)
         known_until = max(1, known_until - delays.explanation_ns)
-        record.known_until = max(1, known_until - delays.buffer_ns)
+        record.known_until = known_until if is_flushed else max(1, known_until - delays.buffer_ns)
         table = tabulate(record, record.run)
         results, _ = check_guarantees(table, catalog.guarantees_of(table.run.election, table.run.plugins).values())
     violations = worst_first(list(results.values()))

@@ -90,11 +90,11 @@ class FailureWatch:
         Returns None otherwise, or if a host's latest lines cannot be fetched. With `is_alarmed`, the lines are also
         fetched before the first check.
         """
-        if is_alarmed:
-            self._catch_up()  # candidates buffer the work reports that prove an overlap
+        # Candidates buffer their work reports. Without them, an overlap or a missed deadline would show much later.
+        is_flushed = is_alarmed and self._catch_up()
         known_until = self._recorder.now()
-        if not certain_failures(read(self._recorder.path), known_until):
+        if not certain_failures(read(self._recorder.path), known_until, is_flushed=is_flushed):
             return None
         if self._recorder.failed.wait(LATE_REPORTS_S) or not self._catch_up():
             return None
-        return next(iter(certain_failures(read(self._recorder.path), known_until)), None)
+        return next(iter(certain_failures(read(self._recorder.path), known_until, is_flushed=True)), None)

@@ -36,8 +36,9 @@ def observed(table: Table) -> Intervals:
 
     In a truncated history, the period ends earlier, because the last work reports may be missing.
     """
-    known_until = table.record.known_until or table.horizon
-    until = min(table.shutdown_at, table.last_time, FOREVER if table.end else known_until - FOLDED_MAX_NS)
+    # In a run in progress, `known_until` already allows for the reports that hosts hold back.
+    known_until = table.record.known_until or table.horizon - FOLDED_MAX_NS
+    until = min(table.shutdown_at, table.last_time, FOREVER if table.end else known_until)
     return Intervals((report.time, until) for report in table.ops("act")[:1])
 
 

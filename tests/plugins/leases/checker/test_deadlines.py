@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.scheduling.failure_watch import FailureWatch
 from tests.checker.history_builder import delay_ok, partition
 from tests.checker.history_edits import TIMES, add_dns_fault, answer_with, blur_restarts
 from tests.checker.lease_builder import LeaseHistoryBuilder
@@ -51,6 +54,24 @@ def test_a_failover_has_the_users_own_deadline(works_at: float, valid: bool, lis
     builder.works("n3", works_at, 100)
     verdict = builder.finish(100).check(tmp_path)
     assert (verdict.valid, len(verdict.fast_misses)) == (valid, listed)
+
+
+@pytest.mark.parametrize(("now_s", "alarms", "stops"), [(20, 1, False), (35, 1, True), (35, 0, False), (65, 0, True)])
+def test_a_missed_deadline_stops_a_run_once_no_work_report_can_be_held_back(
+    now_s: int, alarms: int, stops: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The deadline passes at about 25 s. An alarm fetches the reports, which hosts otherwise hold for up to 30 s."""
+    monkeypatch.setattr("onethrone.harness.runs.scheduling.failure_watch.LATE_REPORTS_S", 0.0)
+    builder = LeaseHistoryBuilder(run={"known_limits": []})
+    builder.works("n2", 1, 10)
+    builder.kill("n2", 10)
+    builder.add("n3", "info", "want", {}, at=now_s)
+    with contextlib.closing(Recorder(tmp_path / "history.jsonl")) as recorder:
+        recorder.origin_ns -= now_s * 10**9
+        builder.write(recorder.path)
+        watch = FailureWatch(recorder, lambda: True, recovery_s=1)
+        watch.poll(alarms)
+    assert (watch.failure is not None) is stops
 
 
 def idle(until: int) -> LeaseHistoryBuilder:
