@@ -6,10 +6,10 @@ violation cannot have caused it, and the first four guesses leave them out.
 
 1.  The round in which the failure began. That can be long before the violation, as when a server keeps failing to
     start until the run ends.
-2.  The faults of that round that were aimed at the affected server.
-3.  The last of them, which revealed the damage, with one that may have done the damage: the latest fault of that
-    server's disk in any round, or else the first fault of this round.
-4.  The faults of all rounds that were aimed at the affected server.
+2.  Two faults on the affected server. One is its last in that round, which revealed the damage. The other may have
+    done the damage: the server's latest disk fault in any round, and then its first fault in that round.
+3.  All faults of that round on the affected server.
+4.  The faults of all rounds on the affected server.
 5.  The faults that the violation's explanation blames, and then the bursts that they belong to.
 6.  The same for the run's first violation, which may have led to the worst one, and then the bursts of both.
 7.  The last burst before each of the two violations, and then all faults before the first violation.
@@ -21,8 +21,8 @@ before it, which determine the servers that its faults hit. `condensed` then rem
 Example: n3 cannot start after f8.
 
     round 1    f1 disk-full n3    f2 load       f3 kill n1                first guess     f6 f7 f8
-    round 2    f4 pause n3        f5 kill n2                              second guess    f6 f8
-    round 3    f6 pause n3        f7 kill n1    f8 kill n3                third guess     f1 f2 f8
+    round 2    f4 pause n3        f5 kill n2                              second guess    f1 f2 f8
+    round 3    f6 pause n3        f7 kill n1    f8 kill n3                third guess     f6 f8
 """
 
 from __future__ import annotations
@@ -145,16 +145,20 @@ def _starts(run: Path, schedule: Schedule) -> dict[str, _Start]:
 
 
 def _on_affected_server(hits: list[FaultSpec], last_round: Collection[str]) -> Iterator[list[FaultSpec]]:
-    """Yields the likeliest subsets of `hits`, which are the faults that were aimed at the affected server."""
+    """Yields the likeliest subsets of `hits`, which are the faults that were aimed at the affected server.
+
+    Small subsets come first, because a run that fails usually waits out a deadline, and takes much longer than one that
+    passes.
+    """
     in_round = [fault for fault in hits if fault.id in last_round]
     if in_round:
-        yield in_round
         last = in_round[-1]
         # What a server has written to its disk survives the restarts of later rounds.
         on_disk = [fault for fault in hits[: hits.index(last)] if FAULT_TYPES[fault.type].effect == "disk"]
         if on_disk:
             yield [on_disk[-1], last]
         yield [in_round[0], last]
+        yield in_round
     yield hits
 
 

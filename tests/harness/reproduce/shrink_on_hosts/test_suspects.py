@@ -57,7 +57,7 @@ def suspects_of_failed_restart(folder: Path) -> Suspects:
 
 def test_the_round_in_which_the_failure_began_comes_first_and_then_the_faults_on_its_server(tmp_path: Path) -> None:
     guesses = [" ".join(sorted(guess)) for guess in suspects_of_failed_restart(tmp_path).guesses]
-    assert guesses[:5] == ["f5 f6 f7 f8 f9", "f5 f8 f9", "f1 f2 f9", "f5 f9", "f1 f2 f4 f5 f8 f9"]
+    assert guesses[:5] == ["f5 f6 f7 f8 f9", "f1 f2 f9", "f5 f9", "f5 f8 f9", "f1 f2 f4 f5 f8 f9"]
 
 
 def test_faults_on_the_affected_server_hit_one_server_again_once_the_others_are_gone(tmp_path: Path) -> None:
