@@ -222,6 +222,19 @@ class Watch(ABC):
             self._missed_deadlines += 1
         return False
 
+    def failing_starts(self, now_ns: int) -> tuple[Hosts, int]:
+        """Returns the servers that still exit at each start since the last step, and when to give up on them, in ns."""
+        live = self.live
+        if live.run is None:
+            return NOBODY, now_ns
+        hosts = frozenset(
+            host
+            for host, exits in live.failed_starts.items()
+            # A process that has outlived the earlier ones may be working, although it has not reported a role.
+            if exits.previous_at > live.step_at and now_ns - exits.last_at <= 2 * (exits.last_at - exits.previous_at)
+        )
+        return hosts, live.step_at + round(PAST_DEADLINE * max(live.run.convergence_ns, live.run.boot_deadline_ns))
+
     def replicas_settle_at(self) -> int:
         """Returns when the replicas that are not stuck will have had the time that this wait has to give them."""
         table = self.live.table

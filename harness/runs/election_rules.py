@@ -64,6 +64,14 @@ class RunWatch:
             self.catch_up()
             return self._watch.is_late(self._recorder.now())
 
+    def failing_starts(self) -> tuple[frozenset[str], float]:
+        """Returns the servers that still exit at each start, and how many more seconds they have to come up."""
+        with self._lock:
+            self.catch_up()
+            now_ns = self._recorder.now()
+            hosts, until_ns = self._watch.failing_starts(now_ns)
+            return hosts, max(0.0, (until_ns - now_ns) / 1e9)
+
     def awaited_restarts(self) -> PendingRestarts | None:
         """Returns the servers that a supervisor has yet to restart, except those that the run has given up on."""
         with self._lock:

@@ -354,6 +354,18 @@ def test_servers_that_crash_at_each_start_get_one_boot_and_in_the_end_one_deadli
     assert ended_s == pytest.approx(end_s, abs=0.6)
 
 
+@pytest.mark.parametrize(("exits", "now_s", "hosts"), [(1, 4, set()), (3, 6, {"n1"}), (3, 9, set())])
+def test_a_server_fails_to_start_while_it_keeps_exiting(exits: int, now_s: int, hosts: set[str]) -> None:
+    builder = led(bounds={"convergence_s": 6.0, "stepping_down_s": 6.0, "boot_s": 15.0})
+    builder.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=2.0)
+    for second in range(3, 3 + exits):
+        builder.started("n1", at=second)
+        builder.add("n1", "info", "stopped", {"how": "exit", "code": 1}, at=second + 0.9)
+    watch = ConvergenceWatch(DETECT_S)
+    watch.feed(builder.ops)
+    assert watch.failing_starts(now_s * 10**9) == (frozenset(hosts), 22_020_000_000)
+
+
 def test_a_second_leader_and_a_crash_are_alarms_but_a_kill_and_an_election_are_not() -> None:
     builder, alarms = isolated_leader(), []
     builder.stopped("n3", at=5.0)

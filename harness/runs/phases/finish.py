@@ -90,10 +90,11 @@ def stop_clients(context: RunContext, workload: Workload, *, with_final_reads: b
 
 
 def _read_final_values(context: RunContext, workload: Workload) -> None:
-    """Reads all values back from every server, except from servers that exited after a data fault."""
+    """Reads all values back from every server, except from those that exited after a data fault or cannot start."""
     context.progress.log("reading all values back from every server")
     processes = context.monitor.processes
     ruined = [host for host in context.deployment.intake.changed_data if processes.all_exited([host])]
+    ruined += _unable_to_start(context)
     # Keep trying long enough to prove that a server missed its deadline for catching up, if `collect_s` allows.
     collect_s = context.plan.time.collect_s
     longest_delay_s = max(context.run_op.delays_s.values(), default=0.0)
@@ -102,6 +103,16 @@ def _read_final_values(context: RunContext, workload: Workload) -> None:
     timeout_s = min(collect_s, max(collect_s / 2, proof_s))
     for host, problem in workload.final(timeout_s, ruined).items():
         context.progress.log(f"the final read from {host} failed: {problem}")
+
+
+def _unable_to_start(context: RunContext) -> list[str]:
+    """Gives the restarted servers that keep exiting the rest of their deadline. Returns those that did not rejoin."""
+    if context.watch is None:
+        return []
+    failing, left_s = context.watch.failing_starts()
+    rejoining = context.monitor.processes.rejoining
+    context.monitor.wait(lambda _: failing.isdisjoint(rejoining), min(left_s, context.plan.time.collect_s / 2))
+    return [host for host in failing if host in rejoining]
 
 
 def _time_left_s(deadline: float) -> float:
