@@ -263,6 +263,8 @@ class Daemon:
 
     def _report_starvation(self) -> None:
         """Sends the controller the `starved` and `recovered` events since the last call."""
+        if self.host.servers and all(server.definition.get("service") for server in self.host.servers.values()):
+            self.starvation.stop()  # the history has these events only for servers, and the wakeups are not free
         for event, fields in self.starvation.pop_events():
             self.notify(event, **fields)
 

@@ -86,7 +86,7 @@ class WakeupTracker:
 
 
 class StarvationMonitor:
-    """Detects CPU starvation in a background thread, from its creation until the process exits.
+    """Detects CPU starvation in a background thread, from its creation until `stop`.
 
     That thread calls `on_event` whenever it has a new event for `pop_events`.
     """
@@ -96,11 +96,16 @@ class StarvationMonitor:
         self._lock = threading.Lock()
         self._wakes = WakeupTracker(time.monotonic_ns())
         self._events: list[Event] = []
+        self._is_stopped = False
         threading.Thread(target=self._measure, name="starvation", daemon=True).start()
 
+    def stop(self) -> None:
+        """Ends the measurement for good."""
+        self._is_stopped = True
+
     def _measure(self) -> None:
-        """Sleeps in an endless loop, and records each wakeup. Runs in the background thread."""
-        while True:
+        """Sleeps in a loop, and records each wakeup. Runs in the background thread."""
+        while not self._is_stopped:
             time.sleep(PERIOD_S)
             with self._lock:
                 event = self._wakes.wake(time.monotonic_ns())
@@ -116,6 +121,7 @@ class StarvationMonitor:
     def pop_events(self) -> list[Event]:
         """Returns the events since the last call, including one for a stall in progress."""
         with self._lock:
-            self._record(self._wakes.check(time.monotonic_ns()))
+            if not self._is_stopped:
+                self._record(self._wakes.check(time.monotonic_ns()))
             events, self._events = self._events, []
             return events

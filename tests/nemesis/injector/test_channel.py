@@ -165,6 +165,17 @@ def test_a_host_on_which_nothing_runs_for_a_while_says_so_and_when_it_was(one: E
     assert recovered_at < time.monotonic_ns()
 
 
+def test_the_host_of_a_service_does_not_measure_starvation() -> None:
+    with ensemble(1) as hosts:
+        hosts.start("n1", IDLE, service=True)
+        wait_for(lambda: len(hosts.sh("n1", f"ls /proc/$(cat {DIRECTORY}/pid)/task").split()) == 1, "its thread ends")
+        hosts.ask("n1", "drain")
+        before = len(hosts.seen.named("n1", "starved"))
+        hosts.sh("n1", f"pid=$(cat {DIRECTORY}/pid); {STALL}")
+        hosts.ask("n1", "drain")
+        assert len(hosts.seen.named("n1", "starved")) == before
+
+
 def test_a_host_reports_that_its_server_waits_for_a_cpu() -> None:
     """The server shares one core with a busy loop that is not one of its processes."""
     core = min(os.sched_getaffinity(0))
