@@ -2,13 +2,16 @@
 
     python -m tests.benchmarks.cpu_shares onethrone campaign --system etcd --for 10m
 
+For a campaign, it also prints Onethrone's own CPU time for each fault: that of everything but the servers.
+
 The command may be any version of Onethrone. Its hosts must be a lab, because only its descendants are measured.
 
 We read the CPU time of each descendant from /proc four times a second. A process that lives between two samples is not
 lost: Linux adds its CPU time to the parent that reaps it, and we count it as the parent's "short-lived children".
 
-Limitations: built-in clients are threads of the controller, so they count as the controller. The last moments of a
-process count for its parent's children, or not at all if its whole host is killed.
+Limitations: built-in clients are threads of the controller, so they count as the controller. A fork has the command
+line of its parent: `clients_on_host` counts as `commands_on_host`, and a poll's forked driver as a client. The last
+moments of a process count for its parent's children, or not at all if its whole host is killed.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import ctypes
+import json
 import os
 import re
 import subprocess
@@ -54,6 +58,7 @@ OWN_PROGRAMS = {
     r"^\S*python\S* .*onethrone-injector\.pyz": Program("injector", INJECTORS, INJECTORS),
     r"^\S*python\S* .*onethrone-resolver\.py": Program("resolver", HELPERS, HELPERS),
     r"^\S*python\S* .*clients_on_host\.py": Program("clients_on_host.py", CLIENTS, CLIENTS),
+    r"^\S*python\S* .*forks_on_host\.py": Program("forks_on_host.py and its drivers", CLIENTS, CLIENTS),
     r"^\S*python\S* .*commands_on_host\.py": Program("commands_on_host.py", HELPERS, HELPERS),
     r"^\S*python\S* .*candidate_on_host\.py": Program("candidate_on_host.py", HELPERS, HELPERS),
     r"^\S*sshd\b": Program("sshd", SSHD, HELPERS),
@@ -61,6 +66,8 @@ OWN_PROGRAMS = {
 """Our own programs, by a pattern for their command line. Any other process belongs to its parent's `children_part`."""
 WRAPPERS = ("commands_on_host.py", "candidate_on_host.py")
 """The programs whose children are servers, unless they are marked as helpers."""
+_CAMPAIGN = re.compile(r"\.cli\.worker\0\d+\0run\0([^\0]+)/runs/")
+"""Finds a campaign's folder in the command line of one of its runs."""
 
 
 @dataclass(frozen=True)
@@ -92,6 +99,8 @@ class Meter:
     def __init__(self) -> None:
         self.ticks: collections.Counter[tuple[str, str]] = collections.Counter()
         """By part and program."""
+        self.campaign: Path | None = None
+        """The folder of the campaign that the command runs, if it is one."""
         self._processes: dict[int, Process] = {}
         self._strangers = set(linux.process_ids())
         """The processes that ran before the command. Skipping them keeps the samples cheap."""
@@ -130,6 +139,8 @@ class Meter:
         """Counts the new CPU time of one process, and of the children that it has reaped."""
         parent, before = self._processes.get(stat.parent), self._processes.get(pid)
         program = identify(pid, parent, before)
+        if self.campaign is None and (match := _CAMPAIGN.search(read_proc(pid, "cmdline"))):
+            self.campaign = Path(match[1])
         process = before or Process(Stat(stat.parent, stat.started, 0, 0), program, parent)
         self.ticks[program.part, program.name] += stat.own_ticks - process.stat.own_ticks
         # A sample may see a child both alive and reaped. The next sample takes that time back from its parent.
@@ -204,6 +215,13 @@ def table(ticks: collections.Counter[tuple[str, str]], wall_s: float) -> list[st
     return [*lines, f"The controllers and injectors used {ratio:.2f} times as much as the servers."]
 
 
+def cost_per_fault(ticks: collections.Counter[tuple[str, str]], campaign: Path) -> str:
+    """Returns a line with the CPU time of everything but the servers, divided by a campaign's verified faults."""
+    own_s = sum(count for (part, _), count in ticks.items() if part != SERVERS) / TICKS_PER_S
+    faults = json.loads((campaign / "summary.json").read_bytes())["faults"]
+    return f"Onethrone itself used {own_s:.1f} s for {faults} faults: {own_s / max(1, faults):.2f} s for each fault."
+
+
 @click.command(help=__doc__, context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def main(command: tuple[str, ...]) -> None:
@@ -216,6 +234,8 @@ def main(command: tuple[str, ...]) -> None:
             time.sleep(SAMPLE_PERIOD_S)
         meter.sample()
     click.echo("\n".join(["", *table(meter.ticks, time.monotonic() - started)]))
+    if meter.campaign is not None:
+        click.echo(cost_per_fault(meter.ticks, meter.campaign))
     raise SystemExit(process.returncode)
 
 
