@@ -9,6 +9,7 @@
     log_format, heartbeats                      logs from production
     clients, clients_on_host, driver_protocol   reads and writes
     commands_on_host, steps_on_host             run the file's commands
+    forks_on_host                               starts Python drivers cheaply
     command, scaffold, file_kinds               `onethrone system`
     system_check/, explain, findings            `onethrone system check`
     catalog                                     finds the files that come with plug-ins

@@ -1,8 +1,6 @@
 """Runs the clients of a TOML system on a host, for the controller. Standard library only, Python 3.9.
 
-    python3 clients_on_host.py commands.json
-
-`commands_on_host` starts this program on the server's host. It is marked as a helper process, so that a fault that
+`commands_on_host` runs this program in a fork of itself. It is marked as a helper process, so that a fault that
 pauses the server does not pause its clients. Each connection to our port is a session. Its requests either run one
 command each, or go to a *driver*, the long-running process that `[clients] command` starts. Requests (left) and
 responses (right) are JSON lines:
@@ -35,7 +33,6 @@ import contextlib
 import json
 import os
 import select
-import shlex
 import signal
 import socket
 import subprocess
@@ -46,9 +43,9 @@ from collections.abc import Callable
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 if TYPE_CHECKING or __package__:
-    from onethrone.plugins.system_files.commands_on_host import OUTPUT_MAX, Commands, record_crashes
+    from onethrone.plugins.system_files.commands_on_host import OUTPUT_MAX, Commands, end_client
 else:
-    from commands_on_host import OUTPUT_MAX, Commands, record_crashes
+    from commands_on_host import OUTPUT_MAX, Commands, end_client
 
 OPERATIONS = ("write", "read", "read_all", "append")
 READ_ALL_MAX = 16 << 20
@@ -113,17 +110,19 @@ def _own_cpu_s() -> float:
 
 
 class ClientProcess:
-    """A running client command or driver, in its own process group. The constructor starts it, or raises NoAnswer."""
+    """A running client command or driver, in its own process group.
+
+    The constructor starts it with the extra `variables`, or raises NoAnswer.
+    """
 
     running: set[ClientProcess] = set()  # noqa: RUF012 - shared on purpose
-    """All clients that have not been closed, so that they can be killed at exit. `lock` protects this set."""
+    """All clients that have not been closed, so that they can be killed at exit. None starts while `lock` is held."""
     lock = threading.Lock()
 
-    def __init__(self, commands: Commands, command: str) -> None:
-        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    def __init__(self, commands: Commands, command: str, variables: dict[str, str] | None = None) -> None:
         with self.lock:
             try:
-                self._process = commands.spawn(commands.shell(command), start_new_session=True, bufsize=0, **pipes)
+                self._process = commands.start_client(command, variables or {})
             except OSError as error:
                 raise NoAnswer(f"the client cannot be started: {error}") from None
             self.running.add(self)
@@ -247,26 +246,26 @@ class ClientProcess:
 
     def close(self) -> None:
         """Kills the client, waits for it to exit, and closes its stdin and stdout."""
-        self.kill()
-        with self.lock:
-            self.running.discard(self)
-        self._process.wait()
-        self._stdin.close()
-        self._stdout.close()
+        end_client(self._process)
+        self.running.discard(self)
 
 
 class DriverPool:
     """Keeps started drivers ready for new sessions. A background thread starts another one when none is idle.
 
-    Without `has_reserve`, a driver is only started while a session is waiting for one.
+    Without `has_reserve`, a driver is only started while a session is waiting for one. `via` is the proxy that the
+    drivers go through.
     """
 
-    def __init__(self, commands: Commands, command: str, has_reserve: bool = True) -> None:
+    def __init__(self, commands: Commands, command: str, has_reserve: bool = True, via: str | None = None) -> None:
         self._has_reserve = has_reserve
         self._waiting = 0
         """The number of sessions that are waiting in `take`."""
         self._commands = commands
-        self._command = f"export PYTHONUNBUFFERED=1; {command}"  # a missing flush is the most common mistake
+        self._command = command
+        self._variables = {"PYTHONUNBUFFERED": "1"}  # a missing flush is the most common mistake
+        if via is not None:
+            self._variables["ONETHRONE_VIA"] = via
         self._idle: list[ClientProcess] = []
         self._changed = threading.Condition()
         self._wanted = False
@@ -329,7 +328,7 @@ class DriverPool:
         A driver is ready once it has answered `read 0`. If drivers are known to start quickly, it only has to keep
         running silently for the known start time.
         """
-        driver = ClientProcess(self._commands, self._command)
+        driver = ClientProcess(self._commands, self._command, self._variables)
         started = time.monotonic()
         if 0 < self.known_start_s < QUICK_S and driver.stays_silent(self.known_start_s):
             return driver
@@ -513,7 +512,7 @@ def _create_pools(commands: Commands) -> list[DriverPool]:
     return [
         DriverPool(commands, command),
         DriverPool(commands, command, has_reserve=False),
-        DriverPool(commands, f"export ONETHRONE_VIA={shlex.quote(config.get('via', ''))}; {command}"),
+        DriverPool(commands, command, via=config.get("via", "")),
     ]
 
 
@@ -549,20 +548,14 @@ def _interrupt_once(*_: object) -> NoReturn:
     raise KeyboardInterrupt
 
 
-def main(config_path: str) -> NoReturn:
+def main(commands: Commands) -> NoReturn:
     """Serves sessions until stdin closes or SIGTERM arrives, and then kills all clients and exits."""
-    commands = Commands(config_path)
     with contextlib.suppress(KeyboardInterrupt):  # outside this block, it would be recorded as a crash
         signal.signal(signal.SIGTERM, _interrupt_once)
         threading.Thread(target=listen, args=(commands,), daemon=True).start()
         sys.stdin.read()
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
     with ClientProcess.lock:
-        for client in ClientProcess.running:
+        for client in list(ClientProcess.running):
             client.kill()
         os._exit(0)  # threads may be in the middle of a request
-
-
-if __name__ == "__main__":
-    record_crashes(sys.argv[1])
-    main(sys.argv[1])

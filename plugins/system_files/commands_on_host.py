@@ -21,8 +21,8 @@ The rules:
 1.  Commands run in the folder `data` beside this program, as the user that `commands.json` names.
 2.  A short command is killed at its deadline, or when it prints more than OUTPUT_MAX bytes. `timeout` enforces the
     deadline even if this program has died.
-3.  Faults hit this program and every process that `start` has started, including daemons. They spare the processes
-    that this program starts later, which are marked as helpers (`nemesis.injector.server.process_tree`). No daemon
+3.  Faults hit this program and every process that `start` has started, including daemons. They spare the other
+    processes of this program, which are marked as helpers (`nemesis.injector.server.process_tree`). No daemon
     outlives the server.
 4.  A server is killed if its log exceeds LOG_MAX bytes. The answers to polls count, too.
 5.  If the server has a container, the image's programs run in there (`container_on_host.Setup.shell`), as its user.
@@ -41,6 +41,7 @@ import resource
 import select
 import shlex
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -61,6 +62,8 @@ LOG_PERIOD_S = 0.25
 """Seconds between checks of the log's size."""
 POLL_DEADLINE_S = 5.0
 """Maximum number of seconds that `poll` and `ready` may take."""
+REPEATS_LOGGED, REPEAT_S = 3, 1.0
+"""While nothing else is logged, this many equal answers to polls are logged in a row, and then one per REPEAT_S."""
 READY_PAUSE_S = 0.1
 """Seconds between attempts while we wait for a server to become ready."""
 READY_AGAIN_S = 0.5
@@ -84,8 +87,68 @@ LIBRARY = "lib"
 """The folder next to this program with the modules that scripts may import (`onethrone.on_host`)."""
 CHECK_LOG = "--check-log"
 CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
+FORKS_PROGRAM = "forks_on_host.py"
+FORK_S = 20.0
+"""Maximum number of seconds to wait for the fork server, which first has to import the driver's libraries."""
+_PYTHON_COMMAND = re.compile(r"\s*(?:exec +)?python3 +(?:-u +)?(\w[\w./-]*\.py(?: +[\w./:=,@+-]+)*)\s*", re.ASCII)
+"""Matches a command that only runs a Python script, and needs no shell. Its group has the script's argv."""
 OWN_ERRORS = "onethrone-errors.log"
 """The file next to `commands.json` that gets the tracebacks of Onethrone's own programs."""
+
+
+class ForkedDriver:
+    """A driver that the fork server has started (`forks_on_host`), with those members of `Popen` that we use.
+
+    The constructor raises OSError if the fork server has exited or does not answer. `merges_stderr` sends the driver's
+    stderr to its stdout.
+    """
+
+    def __init__(self, server: socket.socket, argv: list[str], variables: dict[str, str], merges_stderr: bool) -> None:
+        self.returncode: int | None = None
+        self.stderr: IO[bytes] | None
+        with contextlib.ExitStack() as ours, contextlib.ExitStack() as theirs:
+            stdin, self.stdin = _pipe(theirs, ours)
+            self.stdout, stdout = _pipe(ours, theirs)
+            self.stderr, stderr = (None, stdout) if merges_stderr else _pipe(ours, theirs)
+            self._status, status = _pipe(ours, theirs)
+            request = json.dumps({"argv": argv, "variables": variables}).encode()
+            socket.send_fds(server, [request], [end.fileno() for end in (stdin, stdout, stderr, status)])
+            theirs.close()
+            if not select.select([self._status], [], [], FORK_S)[0] or not (line := self._status.readline()):
+                raise OSError("the fork server does not answer")
+            self.pid = int(line)
+            ours.pop_all()
+
+    def wait(self, timeout: float = FORK_S) -> int:
+        """Waits up to `timeout` seconds for the driver to exit, and returns its exit code. Raises TimeoutExpired."""
+        if self.returncode is None:
+            if not select.select([self._status], [], [], timeout)[0]:
+                raise subprocess.TimeoutExpired("driver", timeout)
+            with self._status:
+                self.returncode = int(self._status.readline() or -signal.SIGKILL)  # the fork server was killed
+        return self.returncode
+
+    def poll(self) -> int | None:
+        """Returns the driver's exit code, or None while it runs."""
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.wait(0)
+        return self.returncode
+
+
+def _pipe(reader: contextlib.ExitStack, writer: contextlib.ExitStack) -> tuple[IO[bytes], IO[bytes]]:
+    """Returns the two ends of a new, unbuffered pipe. `reader` and `writer` will close them."""
+    read_end, write_end = os.pipe()
+    return reader.enter_context(open(read_end, "rb", 0)), writer.enter_context(open(write_end, "wb", 0))
+
+
+def end_client(process: subprocess.Popen[bytes] | ForkedDriver) -> None:
+    """Kills the process group of a driver or a client's command, waits for it, and closes its stdin and stdout."""
+    with contextlib.suppress(OSError):
+        os.killpg(process.pid, signal.SIGKILL)
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait()
+    for pipe in filter(None, (process.stdin, process.stdout)):
+        pipe.close()
 
 
 class Commands:
@@ -107,6 +170,7 @@ class Commands:
         self.folder_of_container = os.path.join(os.path.realpath(self.folder), "") if self.container else ""
         """The prefix that a file's real path must have for us to read it for a container. Empty without a container."""
         self.credentials = self._credentials()
+        self._fork_server: socket.socket | None = None
 
     def _credentials(self) -> dict[str, Any]:
         """Returns the `Popen` arguments that switch to the configured user.
@@ -216,6 +280,37 @@ class Commands:
         environment = self.environment()
         options.setdefault("stdin", subprocess.DEVNULL)
         return subprocess.Popen(argv, cwd=self.folder, env=environment, umask=0o022, **self.credentials, **options)
+
+    def start_fork_server(self) -> None:
+        """Starts the fork server, if a driver is a Python script that runs outside a container."""
+        clients = self.config.get("clients") or {}
+        drivers = [self.config["poll"] if self.config.get("poll_driver") else "", clients.get("command", "")]
+        if self.container or not any(map(_PYTHON_COMMAND.fullmatch, drivers)):
+            return
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        argv = ["python3", "-u", os.path.join(self.base, FORKS_PROGRAM)]
+        # Without Python, or after an error in the fork server, the driver's ordinary start will say what is wrong.
+        with theirs, contextlib.suppress(OSError):
+            silent = dict.fromkeys(("stdout", "stderr"), subprocess.DEVNULL)
+            self.spawn(argv, stdin=theirs, start_new_session=True, **silent)
+        self._fork_server = ours
+
+    def start_client(
+        self, command: str, variables: dict[str, str], merges_stderr: bool = False
+    ) -> subprocess.Popen[bytes] | ForkedDriver:
+        """Starts a driver or a client's command in its own process group, with unbuffered pipes. Raises OSError.
+
+        It gets the extra `variables`. `merges_stderr` sends its stderr to its stdout.
+        """
+        if (server := self._fork_server) and (match := _PYTHON_COMMAND.fullmatch(command)):
+            try:
+                return ForkedDriver(server, match[1].split(), variables, merges_stderr)
+            except OSError:
+                self._fork_server = None
+        exports = "".join(f"export {name}={shlex.quote(value)}; " for name, value in variables.items())
+        stderr = subprocess.STDOUT if merges_stderr else subprocess.PIPE
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": stderr, "bufsize": 0}
+        return self.spawn(self.shell(exports + command), start_new_session=True, **pipes)
 
     def output(
         self, command: str, deadline_s: float, stderr: IO[bytes] | int = subprocess.STDOUT, starts: bool = False
@@ -331,37 +426,55 @@ class Commands:
         """
         while not self.config.get("poll_driver"):
             yield self.output(self.config["poll"], POLL_DEADLINE_S)[1]
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "bufsize": 0}
         while True:
             last = None
-            with (
-                contextlib.suppress(OSError),
-                self.spawn(self.shell(self.config["poll"]), start_new_session=True, **pipes) as driver,
-            ):
-                while (last := _next_line(driver)) and driver.poll() is None:
-                    yield last
-                os.killpg(driver.pid, signal.SIGKILL)
+            with contextlib.suppress(OSError):
+                driver = self.start_client(self.config["poll"], {}, merges_stderr=True)
+                try:
+                    while (last := _next_line(driver)) and driver.poll() is None:
+                        yield last
+                finally:
+                    end_client(driver)
             yield last
 
     def poll_forever(self) -> None:
-        """Polls the server every `every_s` seconds, and logs each answer with its time and duration."""
+        """Polls the server every `every_s` seconds, and logs the answers with their times and durations.
+
+        Most answers only repeat the last one, and sending those to the controller costs more than the poll. The parser
+        needs three to learn all that an answer has to say (`plugins.system_files.state`), and again after any log line.
+        """
         answers = self._answers()
+        last: tuple[str | None, int] | None = None  # the last logged answer, and the size of the log right after it
+        repeats, logged_at = 0, 0.0
         while True:
             started = time.monotonic()
             answer = next(answers)
-            now = time.monotonic()
-            log_event(answer=answer, at_s=round(now, 3), took_s=round(now - started, 3))
+            now, log_size = time.monotonic(), os.fstat(1).st_size
+            repeats = repeats + 1 if (answer, log_size) == last else 0
+            if repeats < REPEATS_LOGGED or started - logged_at >= REPEAT_S:
+                log_size += log_event(answer=answer, at_s=round(now, 3), took_s=round(now - started, 3))
+                last, logged_at = (answer, log_size), started
             time.sleep(max(0.01, started + self.config["every_s"] - time.monotonic()))
 
-    def run_clients(self) -> None:
-        """Runs `clients_on_host` as a helper, which a pause fault does not stop, and waits for it.
+    def fork_clients(self) -> None:
+        """Runs `clients_on_host` in a fork of this process, which must not have threads yet.
 
-        It exits when this program does, because that closes its stdin.
+        A new interpreter would cost twice as much CPU time. The fork exits when we do, because that closes its stdin.
         """
-        directory = os.path.dirname(self.folder)
-        argv = [sys.executable, "-B", "-S", os.path.join(directory, CLIENTS_PROGRAM), self.config_path]
-        with open(os.path.join(directory, CLIENTS_LOG), "ab") as log:
-            subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True).wait()
+        lifeline, held_open = os.pipe()
+        if os.fork():
+            os.close(lifeline)
+            return
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        os.setsid()
+        log = os.open(os.path.join(self.base, CLIENTS_LOG), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o666)
+        for number, descriptor in enumerate((lifeline, log, log)):
+            os.dup2(descriptor, number)
+        for descriptor in (lifeline, held_open, log):
+            os.close(descriptor)
+        sys.dont_write_bytecode = True  # the run's folder must not get files that only root can remove
+        sys.modules["commands_on_host"] = sys.modules[__name__]  # or the import would load this program again
+        __import__(CLIENTS_PROGRAM.removesuffix(".py")).main(self)
 
 
 def _with_pod_address(text: str) -> str:
@@ -386,7 +499,7 @@ def _container(base: str) -> Setup:
     return Setup(base)
 
 
-def _next_line(driver: subprocess.Popen[bytes]) -> str | None:
+def _next_line(driver: subprocess.Popen[bytes] | ForkedDriver) -> str | None:
     """Sends an empty line to a long-running poll driver, and returns its output up to the end of a line.
 
     Returns None if the answer is too slow or too long, or if the driver's output ends first.
@@ -411,9 +524,12 @@ def _next_line(driver: subprocess.Popen[bytes]) -> str | None:
     return text.decode("utf-8", "replace")
 
 
-def log_event(**fields: Any) -> None:
-    """Logs one of our own events as a JSON line. A single write keeps the server's output from splitting the line."""
-    os.write(1, f"{PREFIX}{json.dumps(fields)}\n".encode())
+def log_event(**fields: Any) -> int:
+    """Logs one of our own events as a JSON line, and returns its length in bytes.
+
+    A single write keeps the server's output from splitting the line.
+    """
+    return os.write(1, f"{PREFIX}{json.dumps(fields)}\n".encode())
 
 
 def record_crashes(config_path: str) -> None:
@@ -548,7 +664,7 @@ def _limit_log(server: subprocess.Popen[bytes]) -> None:
 
 
 def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[bytes]:
-    """Starts the server and returns its process. Also starts the threads for readiness, polls, ticks and clients.
+    """Starts the server and returns its process. Also starts the clients, and threads for readiness, polls and ticks.
 
     `wrappers` is a command prefix from the injector, under which the server runs.
     """
@@ -558,6 +674,11 @@ def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[byt
     if not config.get("attached"):
         # This must come first, or the server's first lines would be attributed to its previous process.
         log_event(started=os.getpid(), held=held)
+    mark_as_helper()
+    commands.start_fork_server()
+    if config.get("clients"):
+        commands.fork_clients()
+    mark_as_helper(False)
     for name in config.get("log_files", ()):
         commands.follow(name)
     server = commands.spawn([*wrappers, *commands.shell(config["start"], starts=True)])
@@ -566,7 +687,6 @@ def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[byt
         (held, commands.wait_until_ready),
         (config.get("poll"), commands.poll_forever),
         (config.get("ticks"), tick),
-        (config.get("clients"), commands.run_clients),
     ):
         if wanted:
             threading.Thread(target=task, daemon=True).start()

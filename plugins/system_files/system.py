@@ -42,6 +42,7 @@ from onethrone.plugins.images.containers import Container
 from onethrone.plugins.system_files import (
     clients_on_host,
     commands_on_host,
+    forks_on_host,
     guarantees,
     images,
     in_force,
@@ -418,6 +419,7 @@ class TomlSystem:
             files={
                 PROGRAM: Path(commands_on_host.__file__).read_bytes,
                 commands_on_host.CLIENTS_PROGRAM: Path(clients_on_host.__file__).read_bytes,
+                commands_on_host.FORKS_PROGRAM: Path(forks_on_host.__file__).read_bytes,
                 STEPS_PROGRAM: Path(steps_on_host.__file__).read_bytes,
                 **in_force.HELPER,
                 COMMANDS: lambda: json.dumps(self._configuration(host)).encode(),

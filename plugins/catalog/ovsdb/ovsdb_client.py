@@ -1,11 +1,19 @@
-"""The client for OVSDB. It sends transactions to this host's server as JSON-RPC (RFC 7047)."""
+"""The client and the poll for OVSDB. They talk to this host's server in JSON-RPC (RFC 7047).
+
+python3 client.py serve                   answer "write 7", "read 7" and "read_all", line by line
+python3 client.py poll CONTROL DATABASE   answer each line with the start of `ovs-appctl cluster/status`
+"""
 
 from __future__ import annotations
 
 import json
 import socket
 import sys
+import time
 from typing import Any
+
+LISTEN_S = 1.0
+"""Seconds to wait for the server's socket. After a restart, a client is often ready before its server."""
 
 
 def transact(server: socket.socket, operation: dict[str, Any]) -> Any:
@@ -36,11 +44,14 @@ def select(server: socket.socket, *condition: object) -> list[int]:
     return [row["value"] for row in rows]
 
 
-def main() -> None:
+def serve() -> None:
     """Answers each "write", "read" or "read_all" request on standard input with one line."""
     server = socket.socket(socket.AF_UNIX)
-    if server.connect_ex("db.sock"):
-        sys.exit("ovsdb-server is not accepting connections")
+    deadline = time.monotonic() + LISTEN_S
+    while server.connect_ex("db.sock"):
+        if time.monotonic() > deadline:
+            sys.exit("ovsdb-server is not accepting connections")
+        time.sleep(0.02)
     for request, *argument in map(str.split, sys.stdin):
         if request == "write":
             transact(server, {"op": "insert", "row": {"value": int(argument[0])}})
@@ -53,5 +64,27 @@ def main() -> None:
             print("ok", *select(server, ">", 0), flush=True)
 
 
+def poll(control: str, database: str) -> None:
+    """Prints the server's role, term, leader and vote for each line of input. A semicolon ends each field.
+
+    `control` is the server's control socket. An attached server may restart meanwhile, so each poll connects anew.
+    """
+    request = json.dumps({"id": 0, "method": "cluster/status", "params": [database]}).encode()
+    for _ in sys.stdin:
+        try:
+            with socket.socket(socket.AF_UNIX) as server:
+                server.connect(control)
+                server.sendall(request)
+                response = receive(server)
+            status = response.get("result") or response["error"]
+        except OSError as error:
+            status = f"cannot ask ovsdb-server at {control}: {error}"
+        # The second paragraph has counters, with which no two answers would be the same.
+        print(*(f"{line};" for line in status.partition("\n\n")[0].splitlines()), flush=True)
+
+
 if __name__ == "__main__":
-    main()
+    if sys.argv[1] == "poll":
+        poll(*sys.argv[2:])
+    else:
+        serve()

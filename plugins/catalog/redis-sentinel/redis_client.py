@@ -197,6 +197,8 @@ class Driver:
         self._connection: Any = None
         self._sentinels = Sentinels() if via == "Sentinel" else None
         if self._sentinels:
+            # After one start that was quick by luck, Onethrone would no longer wait for this driver to be ready.
+            time.sleep(ASK_S)
             self._sentinels.heard.wait()
 
     def _connect(self) -> Any:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from onethrone.plugins.system_files import clients_on_host, commands_on_host
+from onethrone.plugins.system_files import clients_on_host, commands_on_host, forks_on_host
 from onethrone.plugins.system_files.commands_on_host import PREFIX
 from tests.support.deadlines import wait_until
 
@@ -57,6 +57,7 @@ def running(python: str, start: str, **more: Any) -> Iterator[Server]:
     program = folder / "commands_on_host.py"
     shutil.copy(commands_on_host.__file__, program)
     shutil.copy(clients_on_host.__file__, folder)
+    shutil.copy(forks_on_host.__file__, folder)
     process = None
     try:
         with (folder / "server.log").open("ab") as log:

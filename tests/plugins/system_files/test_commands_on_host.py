@@ -9,7 +9,6 @@ import signal
 import socket
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -123,6 +122,21 @@ def test_a_command_that_changes_its_directory_changes_nobody_elses(python: str) 
         assert {event["answer"] for event in server.events()[1:]} == {f"{server.folder}/data\n"}
 
 
+def test_equal_answers_are_logged_rarely_until_the_answer_or_the_log_changes() -> None:
+    poll = """for n in $(seq 1000); do
+        read -r _ || exit
+        test $n = 6 && echo spoken >> ../server.log
+        test $n -lt 9 && echo a || echo b
+    done"""
+    with running(sys.executable, "exec sleep 1000", poll=poll, poll_driver=True, every_s=0.05) as server:
+        server.wait(lambda: server.log.count('"b\\n"') >= 4)
+        before, _, after = server.log.partition("spoken")
+        times_s = [event["at_s"] for event in server.events() if event.get("answer") == "b\n"]
+    assert before.count('"a\\n"') >= 3
+    assert after.count('"a\\n"') >= 3
+    assert times_s[3] - times_s[0] > commands_on_host.REPEAT_S - 0.1
+
+
 def test_a_server_that_prints_without_end_is_killed() -> None:
     with running(sys.executable, "truncate -s 257M /dev/stdout; sleep 1000") as server:
         assert server.process.wait(30) == 128 + signal.SIGKILL
@@ -214,15 +228,11 @@ def test_a_client_that_has_hung_up_is_nobody() -> None:
         assert clients_on_host.peer_uids([connection]) == {}
 
 
-def test_stopping_the_clients_while_they_start_is_no_crash_of_ours(tmp_path: Path) -> None:
+def test_stopping_the_clients_while_they_start_is_no_crash_of_ours() -> None:
     """This happens whenever a server exits right after its start."""
-    config = tmp_path / "commands.json"
-    os.mkfifo(config)  # it keeps the program in the middle of its start
-    argv = [sys.executable, "-m", clients_on_host.__name__, str(config)]
-    with subprocess.Popen(argv, stdin=subprocess.PIPE) as clients, config.open("w"):
-        clients.terminate()
-        clients.wait(30)
-    assert not (tmp_path / commands_on_host.OWN_ERRORS).exists()
+    with running(sys.executable, "exit 3", clients={"address": "127.0.0.1", "port": 0}) as server:
+        assert server.process.wait(30) == 3
+        assert not (server.folder / commands_on_host.OWN_ERRORS).exists()
 
 
 def test_it_follows_the_conventions_for_supervisors() -> None:
