@@ -238,13 +238,16 @@ def default_fault_types(where: DefaultUse = DefaultUse.SERVERS, plugins: Collect
     return [name for name, fault_type in fault_types_of(plugins).items() if fault_type.default_use & where]
 
 
-def conflicts(names: Collection[str]) -> list[str]:
-    """Returns an error message for each pair of the named fault types that cannot be used in the same run."""
+def conflicts(names: Collection[str], capabilities: Collection[str] = ()) -> list[str]:
+    """Returns an error message for each pair of the named fault types that cannot be used in the same run.
+
+    Some pairs only conflict on hosts with certain `capabilities`.
+    """
     return [
         f"{name} and {other} cannot be used in the same run: {reason}"
         for name in names
         if name in FAULT_TYPES
-        for other, reason in FAULT_TYPES[name].conflicts.items()
+        for other, reason in FAULT_TYPES[name].conflicts_on(capabilities).items()
         if other in names
     ]
 

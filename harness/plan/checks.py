@@ -19,8 +19,9 @@ from onethrone.checker.text.plural import plural
 from onethrone.extension import require
 from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.hosts import clock_permission
+from onethrone.harness.hosts.provision.registry import can_lose_power
 from onethrone.harness.plan import custom, keys, latency, left_out, speedup, thresholds, warning_policy
-from onethrone.harness.plan.hosts import address_problems
+from onethrone.harness.plan.hosts import address_problems, host_spec
 from onethrone.harness.plan.model import named_plugins
 from onethrone.harness.plan.options import all_options
 from onethrone.harness.plan.platform import platform_traits
@@ -29,7 +30,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, all_hosts, host_names
 from onethrone.harness.systems import conformance, notation, registry, services
 from onethrone.harness.systems.interface import Profile, System
 from onethrone.harness.util.formats.toml import Problem, did_you_mean, out_of_range, raise_problems
-from onethrone.nemesis.fault_types.backends import HOST_CLOCK
+from onethrone.nemesis.fault_types.backends import HOST_CLOCK, POWER
 from onethrone.nemesis.fault_types.members import MembershipFaultType
 from onethrone.nemesis.faults import FAULT_TYPES, conflicts, fault_type_hint
 from onethrone.nemesis.pairs import PAIRS
@@ -173,13 +174,21 @@ def _encoding_problems(plan: Plan) -> Iterator[Problem]:
         yield Problem("", "", f"{error.object!r} is not valid UTF-8")
 
 
+def power_capabilities(plan: Plan) -> set[str]:
+    """Returns the capability `power` if the plan's hosts can really be powered off, and otherwise nothing."""
+    with contextlib.suppress(UsageError):  # invalid hosts are reported elsewhere
+        if plan.hosts.power_command or can_lose_power(host_spec(plan.hosts)):
+            return {POWER.name}
+    return set()
+
+
 def _incompatible_fault_types(plan: Plan) -> Iterator[Text]:
     """Yields a message for fault types that conflict with each other, or that lack permission to set host clocks.
 
     This applies only to random faults on hosts. A given schedule may not use these types, and the simulator allows all.
     """
     if not plan.nemesis.schedule and not plan.hosts.simulated:
-        yield from conflicts(plan.nemesis.faults)
+        yield from conflicts(plan.nemesis.faults, power_capabilities(plan))
         for fault_type in plan.nemesis.faults:
             if (
                 fault_type in FAULT_TYPES

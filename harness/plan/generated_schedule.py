@@ -99,23 +99,32 @@ def allowances_s(run: schema.RunOp) -> dict[str, float]:
 
 
 def usual_fault_types(
-    profile: Profile, has_spares: bool = False, capabilities: Collection[str] = (), plugins: Collection[str] = ()
+    profile: Profile,
+    has_spares: bool = False,
+    capabilities: Collection[str] = (),
+    plugins: Collection[str] = (),
+    in_campaign: bool = False,
 ) -> list[str]:
     """Returns the fault types to inject into this system on hosts if the user chooses none.
 
     Power cuts are left out if the hosts can really be powered off, because they would take minutes to boot. DNS faults
     are left out for a primary with replicas, because its coordinators also look up names and no deadline allows for
     that. Step-downs are left out if they lose writes by design, because that would hide what the other faults lose.
+    Port partitions are left out unless the servers use several ports, because they would only repeat `partition`.
     """
     usual = DefaultUse.SERVERS | DefaultUse.SPARES if has_spares else DefaultUse.SERVERS
     if profile.features.survives_power_cut and POWER.name not in capabilities:
         usual |= DefaultUse.DURABLE
+    if in_campaign:
+        usual |= DefaultUse.CAMPAIGNS
     fault_types = default_fault_types(usual, plugins)
+    peer_ports = [port for port in profile.ports if port.peers]
     return [
         fault_type
         for fault_type in fault_types
         if not (profile.replication and fault_type in dns_rounds.DNS_FAULT_TYPES)
         if not (profile.features.step_down_loses_writes and fault_type == "step-down")
+        if not (len(peer_ports) < 2 and fault_type == "partition-port")
     ]
 
 

@@ -128,6 +128,8 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The random variation of that latency."""
     low_thresholds: bool | None = None
     """Lower the system's snapshot and batch thresholds so that short runs reach them (`harness.plan.thresholds`)."""
+    campaign_faults: bool | None = None
+    """Add the fault types that a campaign uses, such as disk-full, to the standard set."""
 
 
 class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

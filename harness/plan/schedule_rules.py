@@ -87,7 +87,8 @@ class ScheduleRules:
 
     def usual_fault_types(self, has_spares: bool = False, backends: Collection[str] = ()) -> list[str]:
         """Returns the fault types to inject if the user chooses none, on hosts that have these back ends."""
-        return generated_schedule.usual_fault_types(self.profile, has_spares, backends, self.plugins)
+        in_campaign = bool(self.plan.nemesis.campaign_faults)
+        return generated_schedule.usual_fault_types(self.profile, has_spares, backends, self.plugins, in_campaign)
 
     def generate(self, capabilities: HostBackends, run: Mapping[str, Any]) -> Schedule:
         """Generates a schedule from the plan's seed. `run` is the value of the `run` op. Raises ScheduleError.

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.nemesis.fault_types.backends import SECCOMP
-from onethrone.nemesis.fault_types.interface import FaultTemplate, OnServers
+from onethrone.nemesis.fault_types.interface import DefaultUse, FaultTemplate, OnServers
 from onethrone.nemesis.formatting import describe_syncs
 
 
@@ -21,6 +21,7 @@ class DiskFailing(OnServers):
     request = {"do": "syncs", "fails": True}
     start_verbs = ("cannot write to its disk", "cannot write to their disks")
     stop_verbs = ("can write to its disk again", "can write to their disks again")
+    default_use = DefaultUse.CAMPAIGNS
     simulation = "FailingDisk"
     needs_own_server = "a server's disk syncs can only be made to fail if Onethrone starts the server"
 

@@ -17,8 +17,8 @@ class DiskFull(OnServers):
     request = {"do": "fill"}
     start_verbs = ("runs out of disk space", "run out of disk space")
     stop_verbs = ("has free disk space again", "have free disk space again")
-    # Not a default on hosts, because this fault makes a run keep all data in memory instead of on a real disk.
-    default_use = DefaultUse.SWARM
+    # A run with this fault keeps its data in memory. So only campaigns use it, whose other runs test the real disk.
+    default_use = DefaultUse.SWARM | DefaultUse.CAMPAIGNS
     simulation = "FullDisk"
     needs_own_server = "the server's data is on the host's real disk, which Onethrone never fills"
     hits_services = False

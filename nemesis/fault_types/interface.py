@@ -76,6 +76,8 @@ class DefaultUse(enum.Flag):
     """Against systems that guarantee to survive a power cut."""
     SPARES = enum.auto()
     """In runs that have spare hosts."""
+    CAMPAIGNS = enum.auto()
+    """Against servers in a campaign, which has time for every fault that a correct system should survive."""
     ALWAYS = SERVERS | SWARM | SWARM_DEPOSING
 
 
@@ -330,6 +332,10 @@ class FaultType:
         if not reasons or not all(reasons):  # no backend is needed, or at least one works
             return None
         return "; ".join(dict.fromkeys(reasons))
+
+    def conflicts_on(self, capabilities: Collection[str]) -> Mapping[str, str]:
+        """Returns the `conflicts` that apply on hosts with the named capabilities."""
+        return self.conflicts
 
     def simulation_of(self, params: Params) -> str:
         """Returns the name of the simulator's model for these parameters, or "" if they cannot be simulated."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.fault_types.interface import PORT, FaultTemplate, OnLinks, Params
+from onethrone.nemesis.fault_types.interface import PORT, DefaultUse, FaultTemplate, OnLinks, Params
 
 
 class PartitionPort(OnLinks):
@@ -22,6 +22,7 @@ class PartitionPort(OnLinks):
         FaultTemplate(name, "", "shatter", 0.2, 0.6),
     )
     style = "partition"
+    default_use = DefaultUse.CAMPAIGNS
     simulation = "PartitionPort"
 
     def link(self, params: Params) -> Params:

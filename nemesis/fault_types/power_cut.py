@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from onethrone.nemesis.fault_types.backends import POWER, SNAPSHOTS
@@ -20,13 +20,17 @@ class PowerCut(OnServers):
     deposing = (FaultTemplate(name, "leader"), FaultTemplate(name, "all"))
     others = (FaultTemplate(name, "follower"), FaultTemplate(name, "all", low=0.1, high=0.4))
     permanent = (FaultTemplate(name, ""),)
-    conflicts = {"disk-full": "disk-full keeps the servers' data in memory, so a power cut would erase all of it"}
+    conflicts = {"disk-full": "disk-full keeps the servers' data in memory, so a real power cut would erase all of it"}
     request = {"do": "power-off", "by": POWER_COMMAND}
     start_verbs = ("loses power", "lose power")
     default_use = DefaultUse.SWARM_DEPOSING | DefaultUse.DURABLE
     simulation = "HostKill"
     needs_own_server = "Onethrone does not know how an attached server is started after a reboot"
     hits_services = False
+
+    def conflicts_on(self, capabilities: Collection[str]) -> Mapping[str, str]:
+        # A simulated power cut leaves the host's memory alone.
+        return self.conflicts if POWER.name in capabilities else {}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         try:

@@ -24,7 +24,7 @@ class Refuse(OnLinks):
         FaultTemplate(name, "", "shatter", 0.2, 0.6),
     )
     permanent = (FaultTemplate(name, "", "isolate"),)
-    default_use = DefaultUse.SWARM_DEPOSING
+    default_use = DefaultUse.SWARM_DEPOSING | DefaultUse.CAMPAIGNS
     simulation = "RefusingLinks"
     refuses = True
 

@@ -774,7 +774,9 @@ class PowerCutAction(Action):
             if supervisor is None:
                 return {**verified, "backend": "snapshots", "lost_bytes": 0, "lost_files": 0}
             server.data_changed = True
-            loss = yield from supervisor.ask("lose")
+            volume = self.host.volume
+            with volume.with_room() if volume else contextlib.nullcontext():  # the rollback writes files
+                loss = yield from supervisor.ask("lose")
             if "error" in loss:
                 raise Refused(loss["error"])
         except (Refused, OSError) as error:

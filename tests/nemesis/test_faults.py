@@ -154,9 +154,10 @@ def test_a_fault_type_that_is_gone_is_refused_by_name() -> None:
 
 @pytest.mark.needs_plugins
 def test_fault_types_that_spoil_each_other_are_not_in_one_run() -> None:
+    assert conflicts(["disk-full", "power-cut"], ["snapshots"]) == []
     spoiling = {"power-cut", "host-clock", "disk-full", "disk-slow", "disk-failing"}
     assert conflicts(["kill", "power-cut", "clock"]) == conflicts(FAULT_TYPES.keys() - spoiling) == []
-    assert [why.split(":")[0] for why in conflicts(["disk-full", "power-cut", "host-clock", "clock"])] == [
+    assert [why.split(":")[0] for why in conflicts(["disk-full", "power-cut", "host-clock", "clock"], ["power"])] == [
         "power-cut and disk-full cannot be used in the same run",
         "host-clock and clock cannot be used in the same run",
     ]

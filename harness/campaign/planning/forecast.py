@@ -142,7 +142,7 @@ def _fault_sets(plan: CampaignPlan, target: Target, run: Plan | None) -> tuple[d
         impossible |= run_schedule.impossible_fault_types(
             system, run_schedule.perfect_capabilities(host_names(run), system)
         )
-        usual = run_schedule.usual_fault_types(system, plans.can_make_spares(run))
+        usual = run_schedule.usual_fault_types(system, plans.can_make_spares(run), run)
         platform = platform_traits(run)
         impossible |= platform.unsupported_faults
         if platform.default_fault_types is not None:

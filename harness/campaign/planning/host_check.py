@@ -80,7 +80,7 @@ def _check_ensemble(plan: CampaignPlan, ensemble: str, inspected: dict[Hashable,
                 inspected[key] = {host: cluster.capabilities[host] for host in cluster.servers}
         for run in runs:
             usual = platform_traits(run).default_fault_types
-            fault_types = run.nemesis.faults or usual or usual_fault_types(system)
+            fault_types = run.nemesis.faults or usual or usual_fault_types(system, plan=run)
             reasons = dict(_unsupported_fault_types(fault_types, inspected[key]))
             if len(reasons) == len(set(fault_types)):
                 raise UsageError(

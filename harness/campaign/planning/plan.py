@@ -632,6 +632,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
             plan.time, limit_s=target.limit_s or plan.time.limit_s, speedup=target.speedup or 1.0
         ),
         nemesis=NemesisPlan(
+            campaign_faults=True,
             heal_after_s=plan.heal_after_s,
             max_down=plan.hosts.max_down,
             never=_never(plan, hosts),

@@ -14,6 +14,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from onethrone.harness import UsageError
+from onethrone.harness.plan.checks import power_capabilities
 from onethrone.harness.plan.schema import Plan, host_names, hosts_of_services, plugins_of, roles_of
 from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.scheduling import run_schedule
@@ -161,7 +162,8 @@ class LiveFaults:
                 ),
                 remedy=announce if list(by_reason) == [UNANNOUNCED] else "",
             )
-        if together := conflicts({fault_type, *earlier_fault_types, *self.plan.nemesis.faults}):
+        fault_types = {fault_type, *earlier_fault_types, *self.plan.nemesis.faults}
+        if together := conflicts(fault_types, power_capabilities(self.plan)):
             raise UsageError("\n".join(together))
 
     def check_members(self, fault: FaultSpec, view: ClusterView) -> None:

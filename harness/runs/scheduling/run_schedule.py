@@ -22,7 +22,7 @@ from onethrone.checker.model.schema import CLIENT_TIMEOUT_S, LIMITS
 from onethrone.checker.text.plural import plural
 from onethrone.harness import Message, Option, UsageError, joined
 from onethrone.harness.hosts import clock_permission
-from onethrone.harness.hosts.provision.registry import can_lose_power, is_lab
+from onethrone.harness.hosts.provision.registry import is_lab
 from onethrone.harness.plan import (
     custom,
     generated_schedule,
@@ -35,6 +35,7 @@ from onethrone.harness.plan import (
 from onethrone.harness.plan.checks import (
     MIN_PARTICIPANTS,
     has_changing_members,
+    power_capabilities,
     unsupported_in_every_role,
     why_fixed_members,
     why_no_membership,
@@ -69,7 +70,7 @@ from onethrone.nemesis.fault_types.backends import (
     DATA_COPY,
     DATA_DIR,
     MEMBERS,
-    POWER,
+    MOUNT,
     RELEASES,
     RESOLVER,
     STEP_DOWN,
@@ -135,7 +136,7 @@ def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
             where=written_schedule.name_of(plan.nemesis.schedule),
             remedy=remedy,
         )
-    if together := conflicts(_fault_types_of(schedule)):
+    if together := conflicts(_fault_types_of(schedule), power_capabilities(plan)):
         raise UsageError(
             "\n".join(together),
             where=written_schedule.name_of(plan.nemesis.schedule),
@@ -322,9 +323,9 @@ def _why_no_clients(system: System, host: str, plan: Plan) -> str:
     return "" if system.profile().clients else f"{system.profile().name} has no clients ([clients] in a system file)"
 
 
-def usual_fault_types(system: System, has_spares: bool = False) -> list[str]:
-    """Returns the fault types that a generated schedule for this system uses by default."""
-    return rules_of(system).schedules(Plan()).usual_fault_types(has_spares)
+def usual_fault_types(system: System, has_spares: bool = False, plan: Plan | None = None) -> list[str]:
+    """Returns the fault types that a generated schedule for this system uses by default, in a run of `plan`."""
+    return rules_of(system).schedules(plan or Plan()).usual_fault_types(has_spares)
 
 
 def impossible_fault_types(system: System, capabilities: Capabilities, plugins: Collection[str] = ()) -> dict[str, str]:
@@ -366,10 +367,8 @@ def expected_capabilities(plan: Plan, system: System, fault_types: Iterable[str]
     backends = {backend for backend in backends_of(plugins_of(plan, system)).values() if backend.common}
     backends.update(backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends)
     if is_lab(spec):
-        backends.add(RESOLVER)
-    if can_lose_power(spec) or plan.hosts.power_command:
-        backends.add(POWER)
-    of_host = {backend.name: "" for backend in backends}
+        backends.update((RESOLVER, MOUNT))
+    of_host = {backend.name: "" for backend in backends} | dict.fromkeys(power_capabilities(plan), "")
     return usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, of_host), system, plan)
 
 
@@ -455,7 +454,7 @@ def choose(
         )
         message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
         raise UsageError(message, remedy=remedy)
-    if together := conflicts(_fault_types_of(schedule)):
+    if together := conflicts(_fault_types_of(schedule), power_capabilities(plan)):
         raise UsageError(
             "\n".join(together), remedy=Message("Exclude one of these fault types with ", Option("faults"), ".")
         )
@@ -597,12 +596,9 @@ def _available_backends(capabilities: Capabilities) -> dict[str, set[str]]:
 
 
 def _capabilities_for_generator(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, set[str]]:
-    """Returns the capabilities without the back ends that move a server's data, unless the plan lists fault types."""
-    moving = {
-        backend.name
-        for backend in backends_of(plugins_of(plan)).values()
-        if backend.prepare and not plan.nemesis.faults
-    }
+    """Returns the capabilities without the back ends that move a server's data, unless the plan asks for them."""
+    is_asked = plan.nemesis.faults or plan.nemesis.campaign_faults
+    moving = {backend.name for backend in backends_of(plugins_of(plan)).values() if backend.prepare and not is_asked}
     return {host: own - moving for host, own in capabilities.items()}
 
 

@@ -12,7 +12,9 @@ The rules:
 
 from __future__ import annotations
 
+import contextlib
 import os
+from collections.abc import Iterator
 
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.linux import run
@@ -26,6 +28,7 @@ class DataVolume:
 
     def __init__(self, path: str) -> None:
         self.path = path
+        self._is_filled = False
 
     def mount(self) -> None:
         """Creates the folder, and mounts a tmpfs there that belongs to the parent folder's owner. Raises Refused."""
@@ -51,6 +54,7 @@ class DataVolume:
         free = self.free_bytes()
         if free:
             raise Refused("%d bytes are still free in %s" % (free, self.path))
+        self._is_filled = True
         return free
 
     def empty(self) -> int:
@@ -59,7 +63,19 @@ class DataVolume:
         free = self.free_bytes()
         if not free:
             raise Refused("%s is still full" % self.path)
+        self._is_filled = False
         return free
+
+    @contextlib.contextmanager
+    def with_room(self) -> Iterator[None]:
+        """Gives a filled volume its normal size during the `with` block. The server must be down. Raises Refused."""
+        if self._is_filled:
+            self._resize(SIZE_BYTES)
+        try:
+            yield
+        finally:
+            if self._is_filled:  # not if the fault has ended meanwhile
+                self.fill()
 
     def _resize(self, size: int) -> None:
         """Remounts the tmpfs with this size in bytes. The minimum is 1, because 0 would mean unlimited."""

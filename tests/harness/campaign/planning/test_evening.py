@@ -50,7 +50,7 @@ def test_a_system_alone_gets_the_whole_campaign_and_a_dry_run_touches_nothing(ca
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
     for words in ("etcd-fast: about 6 runs of 60 s on a,b,c", "  3 servers, ", "5 min in total"):
         assert words in out
-    assert "are skipped there: dns, new-address\n" in out
+    assert "are skipped there: disk-full, dns, new-address\n" in out
     _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run", "-v")
     assert "skips step-down: " in out
     assert "are skipped there" not in out
