@@ -21,10 +21,11 @@ The first of these rules that applies to an exit decides:
 7.  While the server is rejoining, the exit is only counted, unless it is an abort.
 8.  Any other exit is a crash, even if the server is restarted. If its exit status is unknown, the run is inconclusive.
 
-A server that keeps exiting while rejoining *cannot start*. That is a violation if it was started again after the last
-fault had ended, and the run went on for one failover deadline after that fault. Otherwise the run is inconclusive. An
-agent (`Replication.agent`) hides such exits. Its server cannot start if it is still booting at the end, beyond
-`boot_s`, and the agent has logged the same error for a whole failover deadline. A merely slow server logs no error.
+A server that keeps exiting while rejoining, or after its disk works again, *cannot start*. That is a violation if it
+was started again after the last fault had ended, and the run went on for one failover deadline after that fault.
+Otherwise the run is inconclusive. An agent (`Replication.agent`) hides such exits. Its server cannot start if it is
+still booting at the end, beyond `boot_s`, and the agent has logged the same error for a whole failover deadline. A
+merely slow server logs no error.
 
 The same rules apply to the abort of a server's child process. Any other death of a child is only mentioned. Only
 servers are checked. If a supervisor runs them, its plug-in extends these rules through `ExitRules`.
@@ -406,12 +407,27 @@ def _after_kills(table: Table, host: str) -> Intervals:
 @derived
 def _aftereffects(table: Table, host: str) -> Intervals:
     """Returns the times at which a past fault of a server's disk, data, DNS name or power still explains an exit."""
-    faults, down = table.when("broken", "name", of=host).may, Fact("down", host)
+    return _until_rejoined(table, host, table.when("broken", of=host).may) | _lasting_damage(table, host)
+
+
+@derived
+def _lasting_damage(table: Table, host: str) -> Intervals:
+    """Returns the `_aftereffects` that also explain why a server cannot start. Those of a disk fault do not."""
+    faults, down = table.when("name", of=host).may, Fact("down", host)
     if not table.run.survives_power_cut:
         power_cuts = union(one.effects[down].may for one in table.faults if one.f == POWER_CUT and down in one.effects)
         faults |= power_cuts & table.when("stopped", of=host).recorded
         faults |= Intervals((op.time, op.time + 1) for op in table.by_host("stopped")[host] if op.value.how == "power")
     return _until_rejoined(table, host, faults) | _in_any_group(table, host, "suspect", "recovering")
+
+
+def _is_failed_start(table: Table, one: Exit) -> bool:
+    """Returns True if an exit counts toward `cannot-start`. A server has to come back when its disk does."""
+    if one.cause != "explained":
+        return one.cause == "rejoining"
+    op, host = one.op, str(one.op.process)
+    excuses = _attempted(table, host, "broken", "data", "name") | _lasting_damage(table, host)
+    return op.time in _aftereffects(table, host) and not excuses.touches(op.earliest, op.latest)
 
 
 def _check_last_starts(table: Table, findings: Findings, exits: list[Exit], rules: ExitRules) -> list[Reason]:
@@ -423,7 +439,7 @@ def _check_last_starts(table: Table, findings: Findings, exits: list[Exit], rule
     if not own or (host := str(own[-1].op.process)) in table.hosts("outsider", FOREVER - 1):
         return []
     unrecovered = takewhile(lambda one: rejoined_at(table, host, one.op.time) > table.stopping_at, reversed(own))
-    if not (failed := [one.op for one in takewhile(lambda one: one.cause == "rejoining", unrecovered)]):
+    if not (failed := [one.op for one in takewhile(lambda one: _is_failed_start(table, one), unrecovered)]):
         return []
     last, healed_at = failed[0], _healed_at(table)
     conclusion = f"and had failed to start {len(failed)} times in a row, even with all faults healed"
@@ -454,7 +470,7 @@ def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
     until = table.checked_until
     boot = next((one.counted for one in boots(table, host) if one.is_overdue and until - 1 in one.counted), NEVER)
     has_served = table.when("joined", of=host).recorded.overlapping(-FOREVER, until)
-    if not boot or not has_served or until - 1 in _aftereffects(table, host):
+    if not boot or not has_served or until - 1 in _lasting_damage(table, host):
         return
     since, label = max(boot.spans[-1][0], _healed_at(table)), f"after the last fault in which {host} did not start"
     gap = Gap(frozenset([host]), since, until, table.run.convergence_ns, label=label)

@@ -70,8 +70,8 @@ LINE_CHECK_S = 0.1
 """Seconds between two checks of whether a delay line still works."""
 FILL_S = 2.0
 """Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
-EXIT_S = 1.0
-"""Seconds that a server gets to exit after its syncs failed. Without the wait, it might exit just after the fault."""
+DISK_ERROR_S = 45.0
+"""Seconds for which a server may still exit because of an error that it got while its disk was full or failing."""
 NAME_CACHE_S = 45.0
 """Seconds for which a server may still exit after a DNS fault on its own name.
 
@@ -908,6 +908,7 @@ class DiskFullAction(Action):
         if volume is None:
             raise Refused("the server's data is on the host's real disk, which Onethrone never fills")
         self.held[request["fault"]] = volume
+        _await_disk(self.host)
         while True:
             try:
                 return {"free_bytes": volume.fill()}
@@ -926,7 +927,7 @@ class DiskFullAction(Action):
             return {"held_full_by": sorted(others)}
         free_bytes = volume.empty()
         self.held.pop(fault_id, None)
-        return {"free_bytes": free_bytes, **(yield from restart_exited(self.host))}
+        return {"free_bytes": free_bytes, **(yield from _resume_after_disk_fault(self.host))}
 
     def heal(self) -> Operation:
         """Restores the free space and forgets all faults, but restarts no server."""
@@ -954,6 +955,8 @@ class SyncAction(Action):
         change: dict[str, Any] = {"fails": True} if request.get("fails") else {"delay_ms": _delay_ms(request)}
         self.held[request["fault"]] = (server, "fails" in change, server.syncs)
         server.sync_faults[request["fault"]] = change
+        if "fails" in change:
+            _await_disk(self.host)
         if server.syncs is None:  # it has not joined yet, or has left
             return {"backend": "seccomp", "filters": 0}
         return {"backend": "seccomp", **(yield from server.syncs.ask("begin", fault=request["fault"], **change))}
@@ -969,12 +972,9 @@ class SyncAction(Action):
         verified = yield from self._end(fault_id)
         if ways := untrapped_ways(server.pids()):
             verified["untrapped"] = ways
-        has_failed_a_sync = fails and verified.get("syncs")
-        until = time.monotonic() + (DEADLINES.scaled(EXIT_S) if has_failed_a_sync else 0)
-        while server.proc is not None and time.monotonic() < until:
-            yield 0.01
-        if not any(fails for _, fails, _ in self.held.values()):
-            verified.update((yield from restart_exited(self.host)))
+        if not any(other_fails for _, other_fails, _ in self.held.values()):
+            restart = _resume_after_disk_fault if fails else restart_exited
+            verified.update((yield from restart(self.host)))
         return verified
 
     def _end(self, fault_id: str) -> Operation:
@@ -1100,6 +1100,19 @@ def _query_clock(address: list[Any]) -> Generator[float, None, list[clocks.Clock
             except (OSError, ValueError, KeyError):
                 return None
     return readings
+
+
+def _await_disk(host: Host) -> None:
+    """Makes a server that exits stay down until its disk works again, even if an earlier disk fault has just ended."""
+    for server in host.servers.values():
+        server.recovery_s = 0.0
+
+
+def _resume_after_disk_fault(host: Host) -> Operation:
+    """Restarts each server that has exited, and any that exits soon, as a supervisor would. Returns the evidence."""
+    for server in host.servers.values():
+        server.recovery_s, server.recovery_since = DEADLINES.scaled(DISK_ERROR_S), time.monotonic()
+    return (yield from restart_exited(host))
 
 
 def restart_exited(host: Host) -> Operation:

@@ -123,6 +123,8 @@ class ServerProcess:
         """When to start it again, on the monotonic clock."""
         self.restarts_until = 0.0
         """The monotonic time until which the server is restarted after any unrequested exit."""
+        self.recovery_s, self.recovery_since = 0.0, 0.0
+        """After a disk fault, it is restarted until it has gone `recovery_s` without an exit, from `recovery_since`."""
         self.health = Health(definition, notify) if definition.get("health") else None
         self._sandbox = sandbox or ServerSandbox()
         mode = definition.get("clock")
@@ -347,7 +349,10 @@ class ServerProcess:
             **details,
         )
         self.report_disk()
-        comes_back = always_restarts or time.monotonic() < self.restarts_until
+        is_recovering = time.monotonic() < self.recovery_since + self.recovery_s
+        if is_recovering and not requested:  # only repeated attempts can show that a server cannot start
+            self.recovery_since = time.monotonic()
+        comes_back = always_restarts or is_recovering or time.monotonic() < self.restarts_until
         if (comes_back and not requested) or details.keys() & {"permitted_by", "restarts"}:
             self.plan_restart()
 

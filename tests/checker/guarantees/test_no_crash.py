@@ -187,6 +187,21 @@ def test_only_damaged_data_explains_a_server_that_never_starts_again(
     assert answer(checked(builder, tmp_path)) == ("passed" if is_explained else code)
 
 
+@pytest.mark.parametrize("value", [ERROR, ABORT])
+@pytest.mark.parametrize(("last_exit_at", "expected"), [(6, "passed"), (16, "passed"), (96, "cannot-start")])
+def test_a_server_may_exit_because_of_its_disk_but_must_come_back(
+    value: dict[str, Any], last_exit_at: int, expected: str, tmp_path: Path
+) -> None:
+    builder = led()
+    builder.fault("f1", "disk-full", [{"disk": ["n1"]}], begin=5, end=7)
+    for at in range(6, last_exit_at + 1, 10):
+        exits(builder, value, at)
+        builder.started("n1", at=at + 1.01)
+    if expected == "passed":
+        builder.follow("n1", "n3", 1, at=last_exit_at + 2)
+    assert answer(checked(builder, tmp_path)) == expected
+
+
 @pytest.mark.parametrize(
     ("tries", "healed_at", "runs_on", "expected"),
     [(3, 9, False, "cannot-start"), (1, 6, False, "crashed"), (3, 50, False, "crashed"), (3, 9, True, "passed")],

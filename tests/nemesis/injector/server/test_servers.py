@@ -244,6 +244,12 @@ while True:
         log.write(bytes(5000))
     time.sleep(0.02)
 """
+EXITS_ON_DAMAGE = """
+import os, time
+while not os.path.exists("/var/lib/onethrone/data/damage"):
+    time.sleep(0.02)
+os.mkdir("/var/lib/onethrone/data/damage/%d" % os.getpid())
+"""
 
 
 def test_a_server_whose_disk_is_full_ends_by_itself_and_is_started_again_when_there_is_space(one: Ensemble) -> None:
@@ -257,6 +263,16 @@ def test_a_server_whose_disk_is_full_ends_by_itself_and_is_started_again_when_th
     verified = one.ask("n1", "undo", fault="f1")
     assert verified["free_bytes"] > 0
     assert one.state("n1", verified["pid"]) in RUNNING
+
+
+def test_a_server_that_exits_just_after_its_disk_was_full_is_started_again_and_again(one: Ensemble) -> None:
+    one.ask("n1", "mount", path="/var/lib/onethrone/data")
+    damage = "/var/lib/onethrone/data/damage"
+    one.start("n1", EXITS_ON_DAMAGE)
+    one.ask("n1", "fill", fault="f1")
+    one.ask("n1", "undo", fault="f1")
+    one.sh("n1", f"mkdir {damage}")
+    wait_for(lambda: len(one.sh("n1", f"ls {damage}").split()) >= 3, "it has exited three times")
 
 
 def test_the_hosts_own_disk_is_never_filled() -> None:
