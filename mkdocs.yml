@@ -85,6 +85,7 @@ nav:
       - upstream/zookeeper-swapped-peers.md
       - upstream/etcd-stream-timeout.md
       - upstream/nats-duplicate-routes.md
+      - upstream/ovsdb-full-disk.md
       - upstream/kubernetes-renew-deadline.md
       - upstream/kubernetes-asyncio-renew-deadline.md
       - upstream/kazoo-busy-client.md

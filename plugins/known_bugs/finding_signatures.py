@@ -36,6 +36,7 @@ JOURNAL_COMMIT_NS = 5 * 10**9
 """ext4 makes a rename durable within this time, even if nobody syncs the directory."""
 
 _EOF_AT_STARTUP = "EOFException in loading the database"
+_GAP_IN_LOG = ("skips past expected index", "but last log index is")
 _TWO_LEADERS = ("two-leaders", "epoch-reused")
 
 
@@ -395,3 +396,14 @@ def _had_stuck_handover(leadership: Leadership, run: SignatureEvidence) -> bool:
         fault.links or fault.takes_down or fault.affected("paused")
         for fault in run.faults_during(requests[0].since, requests[-1].since)
     )
+
+
+# ---- ovsdb -----------------------------------------------------------------------------------------------------------
+
+
+def full_disk_leaves_gap(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server whose disk was once full cannot start, because its log file has a gap."""
+    if violation.code != "cannot-start" or not any(words in violation.message for words in _GAP_IN_LOG):
+        return False
+    earlier = run.faults_during(0, violation.time)
+    return any(fault.type == "disk-full" and violation.servers[0] in fault.affected("disk") for fault in earlier)

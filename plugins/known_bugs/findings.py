@@ -193,5 +193,6 @@ FINDINGS = (
         signatures.leads_after_stuck_handover,
         url="https://github.com/hashicorp/raft/issues/696",
     ),
+    KnownBug("ovsdb", "ovsdb cannot restart after its disk was full", signatures.full_disk_leaves_gap),
 )
 """The known bugs of servers. For each system, the worst comes first."""

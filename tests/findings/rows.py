@@ -70,6 +70,11 @@ def empty_log(run: Run) -> bool:
     return any(run.logged(r"Unable to load database on disk\s+java.io.EOFException", host) for host in hosts)
 
 
+def gap_after_full_disk(run: Run) -> bool:
+    """A server could not start, because entries are missing from its database file."""
+    return "no-crash" in run.verdict.violated and run.logged("skips past expected index|but last log index is") > 0
+
+
 def log_gap(run: Run) -> bool:
     """n5 synchronized n1 from its transaction log, and acknowledged writes were missing."""
     line = "Use txnlog and committedLog for peer sid: 1"
@@ -217,6 +222,7 @@ FINDINGS: dict[str, Finding] = {
     "counts-itself": Finding(counts_itself, without="replace-member", cure="--set version=0.3.8"),
     "two-removals": Finding(two_removals, without="remove-member"),
     "nomad-handover": Finding(stuck_handover, without="step-down"),
+    "ovsdb-full-disk": Finding(gap_after_full_disk, without="disk-full"),
     "nats-votes": Finding(nats_votes),
     "nats-two-leaders": Finding(nats_two_leaders),
     "nats-duplicate-routes": Finding(duplicate_routes, without="delay"),

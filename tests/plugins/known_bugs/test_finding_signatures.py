@@ -234,3 +234,31 @@ def test_only_new_members_that_are_a_bare_majority_count_themselves_twice(
         )
     add(run, "convergence", "no-leader", servers, 9, since=5 * SECOND_NS)
     assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(
+    ("fault_type", "host", "last_line", "is_known"),
+    [
+        ("disk-full", "n1", "record 50 with index 677 skips past expected index 27", True),
+        ("disk-full", "n1", "record 25 advances commit index to 14 but last log index is 13", True),
+        ("disk-full", "n1", "Parsing raft header failed", False),
+        ("disk-full", "n2", "record 50 with index 677 skips past expected index 27", False),
+        ("disk-failing", "n1", "record 50 with index 677 skips past expected index 27", False),
+    ],
+)
+def test_ovsdb_has_a_gap_in_its_log_only_after_its_own_disk_was_full(
+    fault_type: str, host: str, last_line: str, is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3, system="ovsdb")
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.phase("storm", at=1.5)
+    builder.fault("f1", fault_type, [{"disk": [host]}], begin=2, end=5)
+    builder.add("n1", "info", "stopped", {"how": "exit", "code": 0, "asked": "stop"}, at=8)
+    for at in range(9, 99, 10):
+        builder.started("n1", at=at)
+        builder.add("n1", "info", "stopped", {"how": "exit", "code": 1, "last_lines": [last_line]}, at=at + 0.1)
+    builder.phase("end", at=90)
+    builder.end(at=100)
+    run = written(builder, tmp_path)
+    assert run.violations("cannot-start")
+    assert (title_of(run) is not None) == is_known
