@@ -20,6 +20,8 @@ from onethrone.nemesis.fault_types.interface import (
 from onethrone.nemesis.formatting import join_names
 
 JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
+BACK = "back"
+"""The variant of a jump that goes back. It only suits lease candidates, whose monotonic clock is never skewed."""
 
 _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE: ""}
 
@@ -31,7 +33,12 @@ class ServerClockFault(OnServers):
     backends = (VDSO,)
     params = {
         "change": Param("how the clock changes", choices=(JUMP, SKEW, STROBE, FREEZE)),
-        "offset_ms": Param("for jump, how far the clock jumps ahead", 1, 86_400_000, optional=True),
+        "offset_ms": Param(
+            "for jump, how far the clock jumps ahead; negative values jump back, but only on a lease candidate",
+            -86_400_000,
+            86_400_000,
+            optional=True,
+        ),
         "rate": Param("for skew, clock seconds per real second", 0.5, 10, optional=True),
         "period_ms": Param("for strobe, how long the clock stops before it catches up", 10, 10_000, optional=True),
     }
@@ -60,12 +67,17 @@ class ServerClockFault(OnServers):
             raise FaultError("params", f"a clock {change} does not take the parameter {sorted(extra)[0]}")
         if needed and needed not in fault.params:
             raise FaultError("params", f"a clock {change} needs the parameter {needed}")
+        if change == JUMP and abs(fault.params["offset_ms"]) < 1:
+            raise FaultError("params.offset_ms", "a clock must jump by at least 1 ms")
+
+    def simulation_of(self, params: Params) -> str:
+        return "" if params.get("offset_ms", 0) < 0 else self.simulation
 
     def size(self, params: Params) -> dict[str, float] | None:
         if params["change"] == STROBE:
             return {"delay_s": params["period_ms"] / 1000}
         if params["change"] == JUMP:
-            return {"delay_s": params["offset_ms"] / 1000}
+            return {"delay_s": abs(params["offset_ms"]) / 1000}
         return {"drift": abs(params["rate"] - 1) if params["change"] == SKEW else 1.0}
 
     def pick_params(self, rng: random.Random, variant: str) -> Params:
@@ -76,6 +88,7 @@ class ServerClockFault(OnServers):
             STROBE: {"change": STROBE, "period_ms": log_uniform(rng, 50, 800)},
             FREEZE: {"change": FREEZE},
         }
+        by_variant[BACK] = {"change": JUMP, "offset_ms": -by_variant[JUMP]["offset_ms"]}
         return by_variant.get(variant, {})
 
     def describe_evidence(self, evidence: Mapping[str, Any]) -> str:

@@ -15,7 +15,7 @@ from onethrone.harness.plan.schema import (
     system_of,
 )
 from onethrone.nemesis.faults import default_fault_types
-from onethrone.plugins.leases.nemesis.lease_roles import usual_candidate_faults
+from onethrone.plugins.leases.nemesis.lease_roles import CAMPAIGN_FAULTS, usual_candidate_faults
 from onethrone.plugins.leases.systems.parts import lease_profile
 from onethrone.plugins.system_files.campaign import SystemFileCampaigns
 
@@ -37,15 +37,15 @@ class LeaseCampaigns(SystemFileCampaigns):
     def traits(self) -> TargetTraits:
         """Returns the traits of all lease tests."""
         why = "not supported by every candidate program; to try anyway, list it in [fault_sets]"
-        not_for_candidates = [
-            fault_type for fault_type in default_fault_types() if fault_type not in usual_candidate_faults()
-        ]
+        usual = usual_candidate_faults(in_campaign=True)
+        not_for_candidates = [fault_type for fault_type in default_fault_types() if fault_type not in usual]
         return TargetTraits(
             keeps_run_length=True,
             # An overlap lasts for a part of the lease, less the fixed delays of the lock service and the candidates.
             # So a short lease hides many overlaps.
             needs_normal_timeouts=True,
             opt_in_faults=dict.fromkeys(not_for_candidates, why),
+            added_faults=CAMPAIGN_FAULTS,
         )
 
     def forecast(self, run: Plan) -> LeaseForecast | None:

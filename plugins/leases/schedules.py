@@ -49,7 +49,11 @@ class LeaseScheduleRules(ScheduleRules):
         left_out = set(dns_rounds.DNS_FAULT_TYPES if self.profile.replication else ())
         if self.profile.features.step_down_loses_writes:  # it would lose the lease of a correct candidate
             left_out.add("step-down")
-        return [name for name in usual_store_faults(self.plugins) if name not in left_out]
+        usual = dict.fromkeys([*usual_store_faults(self.plugins), *self._usual_candidate_faults()])
+        return [name for name in usual if name not in left_out]
+
+    def _usual_candidate_faults(self) -> list[str]:
+        return usual_candidate_faults(self.plugins, in_campaign=bool(self.plan.nemesis.campaign_faults))
 
     def generate(self, capabilities: HostBackends, run: Mapping[str, Any]) -> Schedule:
         """Generates a schedule of faults for the candidates and the lock service, timed in units of the lease."""
@@ -105,7 +109,7 @@ class LeaseScheduleRules(ScheduleRules):
             stores=len(run.voters),
             candidates=len(run.election_model.contenders),
             store_fault_types=fault_types_of(run.voters, usual_store_faults(self.plugins)),
-            candidate_fault_types=fault_types_of(run.election_model.contenders, usual_candidate_faults(self.plugins)),
+            candidate_fault_types=fault_types_of(run.election_model.contenders, self._usual_candidate_faults()),
             store_detect_s=traits_of(self.profile).store_detect_s,
             has_protected_hosts=bool(self.plan.nemesis.never),
         )

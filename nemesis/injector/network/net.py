@@ -237,8 +237,8 @@ class LinkVerb:
         """Returns the name and the type of the nftables set that the rules use, as `add set` takes them."""
         raise NotImplementedError
 
-    def matches(self, fault_id: str, destination: str) -> list[str]:
-        """Returns the nft expressions for the packets to drop. `destination` matches the packets to one peer."""
+    def matches(self, fault_id: str, destination: str, link: Link) -> list[str]:
+        """Returns the nft expressions for the packets to drop. `destination` matches the packets of one `link`."""
         raise NotImplementedError
 
     def poll(self, firewall: NftFirewall, fault_id: str) -> int:
@@ -593,8 +593,8 @@ def _verb_matches(fault_id: str, fault: NetFault) -> list[tuple[str, str, str]]:
     """Returns the chain, match expression and verb of each rule that a plug-in adds."""
     if fault.verb is None:
         return []
-    peers = [_destination_match(address) for address, link in fault.links.items() if link.get(fault.verb.name)]
-    return [("output", match, "lose") for peer in peers for match in fault.verb.matches(fault_id, peer)]
+    peers = [(_destination_match(address), link) for address, link in fault.links.items() if link.get(fault.verb.name)]
+    return [("output", match, "lose") for peer, link in peers for match in fault.verb.matches(fault_id, peer, link)]
 
 
 def _link_matches(address: str, link: Link, port_match: str) -> list[tuple[str, str, str]]:

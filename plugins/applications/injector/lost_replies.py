@@ -9,7 +9,7 @@ last, so the loss moves through the client's conversation step by step, and must
     gap of 6    TLS  login  BEGIN  INSERT  COMMIT  (TLS)
 
 Random losses would mostly hit the handshake of a client that connects for each request, and could miss every commit.
-The real gaps are longer than in the example, so that a client's retry usually gets through.
+By default, the gaps are longer than in the example, so that a client's retry usually gets through.
 
 The rules:
 
@@ -30,12 +30,12 @@ import re
 from onethrone.nemesis.injector import TABLE
 from onethrone.nemesis.injector.host_code import HostCode
 from onethrone.nemesis.injector.network import connections
-from onethrone.nemesis.injector.network.net import INET, LinkVerb, NftFirewall
+from onethrone.nemesis.injector.network.net import INET, Link, LinkVerb, NftFirewall
 
 VERB = "lose_replies"
-"""The key in a request's link that asks for this fault."""
-GAPS = range(12, 28)
-"""The number of replies from one loss to the next. These gaps reach every step of a request with up to 16 replies."""
+"""The key in a request's link that asks for this fault. Its value is the first gap, in replies."""
+GAPS = 16
+"""How many gaps there are before they repeat. They reach every step of a request with up to as many replies."""
 POLL_S = 0.025
 """Seconds between two polls of the set, and so about how long a client waits for its reset."""
 
@@ -66,9 +66,9 @@ class LostReplies(LinkVerb):
         """Returns the name and the type of the fault's set, as `add set` takes them."""
         return "%s { type inet_service . inet_service; flags dynamic; size 4096; }" % set_name(fault_id)
 
-    def matches(self, fault_id: str, destination: str) -> list[str]:
+    def matches(self, fault_id: str, destination: str, link: Link) -> list[str]:
         """Returns the nft expressions for the replies to drop. `destination` matches the packets to one client."""
-        *positions, period = itertools.accumulate(GAPS, initial=0)
+        *positions, period = itertools.accumulate(range(link[VERB], link[VERB] + GAPS), initial=0)
         is_due = "numgen inc mod %d { %s }" % (period, ", ".join(map(str, positions)))
         replies = "%s tcp flags & (psh | rst) == psh" % destination
         return [

@@ -24,6 +24,7 @@ from onethrone.nemesis.fault_types.interface import (
     FaultSpec,
     FaultTemplate,
     OnServers,
+    Param,
     Params,
     Request,
     by_sender,
@@ -31,6 +32,9 @@ from onethrone.nemesis.fault_types.interface import (
 from onethrone.nemesis.formatting import count, join_names
 from onethrone.nemesis.targets import ClusterView
 from onethrone.plugins.applications.nemesis.targets import APPLICATION
+
+FIRST_GAP = 12
+"""The default of `first_gap`. It is long enough for a client's retry to get through."""
 
 
 class LoseReplies(OnServers):
@@ -40,6 +44,15 @@ class LoseReplies(OnServers):
     noun = "loss of replies"
     doc = "The servers execute the target's requests, but some replies are lost, and those connections are reset."
     backends = (NUMGEN,)
+    params: ClassVar[Mapping[str, Param]] = {
+        "first_gap": Param(
+            f"replies from the first loss to the second; later gaps are longer; default: {FIRST_GAP}",
+            2,
+            1000,
+            optional=True,
+            whole=True,
+        )
+    }
     effect = "degraded"
     usual_targets = APPLICATION
     others = (FaultTemplate(name, APPLICATION),)
@@ -52,8 +65,12 @@ class LoseReplies(OnServers):
 
         Targets and protected hosts are not among those senders. Both results are empty if no sender is left.
         """
-        senders = [host for host in (*view.servers, *view.proxies) if host not in (*hosts, *view.protected)]
+        senders = [host for host in (*view.stores, *view.proxies) if host not in (*hosts, *view.protected)]
         return (hosts, dict.fromkeys(hosts, senders)) if senders else ((), {})
+
+    def pick_params(self, rng: random.Random, variant: str) -> Params:
+        """Returns short gaps for the variant "early", which suits a client that only sends a few requests."""
+        return {"first_gap": rng.choice((2, 3))} if variant == "early" else {}
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]], params: Params) -> Effects:
         """Returns the fault's one effect for the history, which covers the links in `grudge`."""
@@ -71,7 +88,8 @@ class LoseReplies(OnServers):
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
         """Returns the injector request for each sender in `grudge`, to lose some of its replies to `hosts`."""
-        links = {address: {"lose_replies": True} for host in hosts for address in addresses[host]}
+        link = {"lose_replies": fault.params.get("first_gap", FIRST_GAP)}
+        links = {address: link for host in hosts for address in addresses[host]}
         return {sender: {**self.request, "fault": fault.id, "links": links} for sender in by_sender(grudge)}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:

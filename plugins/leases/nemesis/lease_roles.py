@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from onethrone.nemesis import templates
 from onethrone.nemesis.dns_rounds import DNS, MOVE, PARTITION, RESTART, DnsRounds, Pairing
+from onethrone.nemesis.fault_types.clock import BACK, JUMP
 from onethrone.nemesis.fault_types.interface import FaultTemplate
 from onethrone.nemesis.faults import default_fault_types, fault_types_of
 from onethrone.nemesis.grudges import FROM_STORE
@@ -35,6 +36,15 @@ DNS_PAIRINGS = (
 )
 STORES_WITH_MINORITY = 3
 """The smallest lock service that survives the loss of a server, or of that server's data."""
+CLOCK, LOSE_REPLIES = "clock", "lose-replies"
+CAMPAIGN_FAULTS = (CLOCK, LOSE_REPLIES)
+"""The fault types that only a campaign uses on candidates by default."""
+CANDIDATE_TEMPLATES = (
+    *(FaultTemplate(CLOCK, target, variant=step) for target in (WORKING, WAITING) for step in (JUMP, BACK)),
+    FaultTemplate(LOSE_REPLIES, WORKING),
+    FaultTemplate(LOSE_REPLIES, WAITING, variant="early"),
+)
+"""How those fault types hit a candidate: its wall clock steps forward or back, or it loses replies."""
 _NEED_MINORITY = ("minority", "majority-without-leader")
 
 
@@ -44,10 +54,14 @@ def usual_store_faults(plugins: Collection[str] = ()) -> list[str]:
     return [name for name in fault_types_of(plugins) if name in usual]
 
 
-def usual_candidate_faults(plugins: Collection[str] = ()) -> list[str]:
+def usual_candidate_faults(plugins: Collection[str] = (), in_campaign: bool = False) -> list[str]:
     """Returns the default fault types for candidates, which have no data directory."""
-    # Whether a clock fault works on a candidate is not known until the candidate is running.
-    return [name for name in usual_store_faults(plugins) if name not in ("clock", "disk-slow")]
+    # Whether a clock fault works on a candidate is not known until the candidate is running. A single run has no time
+    # for faults that may be skipped.
+    usual = set(usual_store_faults(plugins)) - {CLOCK, "disk-slow"}
+    if in_campaign:
+        usual.update(CAMPAIGN_FAULTS)
+    return [name for name in fault_types_of(plugins) if name in usual]
 
 
 class LeaseRoles(NamedTuple):
@@ -83,6 +97,8 @@ class LeaseRoles(NamedTuple):
     def allows(self, fault_type: str, target: str) -> bool:
         """Returns True if the run has hosts for this target, and the fault type may be used on all of them."""
         role = role_of(target)
+        if fault_type == LOSE_REPLIES and (role == STORE or not self.stores):
+            return False  # the replies come from the lock service
         if role == STORE:
             stores_needed = STORES_WITH_MINORITY if target in _NEED_MINORITY else 1
             return fault_type in self.store_fault_types and self.stores >= stores_needed
@@ -142,7 +158,7 @@ class LeaseScriptRules(ScriptRules):
 
     def general_faults(self, context: Context) -> list[FaultTemplate]:
         # Random faults come one at a time, from a single pool.
-        return templates.deposing(context.fault_types) + super().general_faults(context)
+        return [*templates.deposing(context.fault_types), *super().general_faults(context), *CANDIDATE_TEMPLATES]
 
     def data_faults(self, context: Context) -> list[FaultTemplate]:
         return self.lease_roles.adapted_data_faults(super().data_faults(context))

@@ -32,6 +32,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from onethrone.nemesis import scenarios, templates
+from onethrone.nemesis.fault_types.clock import JUMP
 from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.scenario import Scenario, ScenarioSign, scenario, scenarios_in
@@ -39,6 +40,8 @@ from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.script import GAP, Among, Context, Impossible, ScenarioScript, ScriptRules
 from onethrone.nemesis.targets import STORE, STORE_LEADER
 from onethrone.plugins.leases.nemesis.lease_roles import (
+    CLOCK,
+    LOSE_REPLIES,
     OUTLASTS_LEASE,
     WITHIN_LEASE,
     LeaseRoles,
@@ -53,6 +56,10 @@ QUIET, QUIET_MIN_S = 0.5, 1.5
 """The shortest quiet period after a fault: in leases, and in seconds. The next wait adds what is needed."""
 WAITER_QUIET = 1.25
 """The quiet period after isolating a waiting candidate, in leases. It must reconnect before its turn comes."""
+CLOCK_STEP = 3.0
+"""How far a wall clock steps, in leases."""
+START_S = 2.0
+"""About how many seconds a candidate takes from its start to its first request."""
 
 PARTITION, REFUSE, STOP, SLOW_STORE = ("partition",), ("refuse",), ("stop",), ("slow-store",)
 PAUSE, KILL = ("pause", "freeze"), ("kill", "power-cut")
@@ -92,6 +99,12 @@ class _Step(NamedTuple):
     quiet: float = QUIET
 
 
+_HANDOVERS = (
+    _Step(STOP + KILL + REFUSE + PARTITION + PAUSE, WORKING, WITHIN_LEASE, held=True),
+    _Step(KILL + STOP + REFUSE + PARTITION + PAUSE, WORKING, WITHIN_LEASE, held=True),
+)
+
+
 # ---- the lease holder ------------------------------------------------------------------------------------------------
 
 
@@ -125,6 +138,22 @@ def slow_replies(script: ScenarioScript) -> None:
     _write(script, _Step(SLOW_STORE, WORKING))
 
 
+@_lease_scenario(LeaseSign.LEASE_FAILOVER)
+def holder_clock_back(script: ScenarioScript) -> None:
+    """The holder is isolated, and its wall clock steps back. A deadline on that clock then comes too late."""
+    if not (
+        script.available([CLOCK], WORKING) and (isolation := _fault_of(script, _Step(PARTITION + REFUSE, WORKING)))
+    ):
+        raise Impossible((CLOCK,) if script.available(PARTITION + REFUSE, WORKING) else PARTITION)
+    holder = script.add(isolation)  # first, or a renewal would compute a new deadline from the new time
+    step = script.add(
+        FaultSpec("", CLOCK, 0.0, None, holder, params={"change": JUMP, "offset_ms": -script.ms(CLOCK_STEP)})
+    )
+    _converge_after(script, OUTLASTS_LEASE)
+    script.stop(holder, step)
+    _converge_after(script, WAITER_QUIET)
+
+
 # ---- the waiting candidates ------------------------------------------------------------------------------------------
 
 
@@ -142,18 +171,29 @@ def disrupted_waiter(script: ScenarioScript) -> None:
     _disrupt_waiters(script, OUTLASTS_LEASE, _Step(fault_types, target, quiet=WAITER_QUIET))
 
 
+@_lease_scenario(LeaseSign.LEASE_FAILOVER, suits=lambda roles: roles.stores > 0)
+def waiters_lose_replies(script: ScenarioScript) -> None:
+    """The waiting candidates restart and lose replies, so they may ask for the lock twice. Two handovers follow."""
+    target = _waiters(script)
+    if not script.available([LOSE_REPLIES], target):
+        raise Impossible((LOSE_REPLIES,))
+    waiters = script.start(KILL + STOP, target)
+    template = FaultTemplate(LOSE_REPLIES, waiters, variant="early")
+    losses = script.add(templates.generate_fault(script.rng, template, script.context.detect_s))
+    script.sleep(WITHIN_LEASE)
+    script.stop(waiters)
+    script.sleep(OUTLASTS_LEASE, seconds=START_S)
+    script.stop(losses)
+    _converge_after(script, WAITER_QUIET)
+    _write(script, *_HANDOVERS)
+
+
 def _disrupt_waiters(script: ScenarioScript, downtime: float, disruption: _Step) -> None:
     """Adds steps to the script that restart the waiting candidates, apply `disruption`, and force two failovers.
 
     `downtime` is how long the waiting candidates stay down, as a multiple of the lease duration.
     """
-    _write(
-        script,
-        _Step(KILL + STOP, _waiters(script), downtime, quiet=1.0),
-        disruption,
-        _Step(STOP + KILL + REFUSE + PARTITION + PAUSE, WORKING, WITHIN_LEASE, held=True),
-        _Step(KILL + STOP + REFUSE + PARTITION + PAUSE, WORKING, WITHIN_LEASE, held=True),
-    )
+    _write(script, _Step(KILL + STOP, _waiters(script), downtime, quiet=1.0), disruption, *_HANDOVERS)
 
 
 def _waiters(script: ScenarioScript) -> str:
@@ -251,7 +291,7 @@ def passes(rng: random.Random, possible: Sequence[Scenario], roles: LeaseRoles) 
     """
     opening = _STORE_FAILOVERS if roles.store_detect_s else ()
     shuffled = [each for each in BASIC if each not in (*opening, slow_replies)]
-    closing = (slow_replies, scenarios.dns_fault, scenarios.damaged_data)
+    closing = (slow_replies, holder_clock_back, waiters_lose_replies, scenarios.dns_fault, scenarios.damaged_data)
 
     def one_pass(*extra: Scenario) -> list[Scenario]:
         in_order = (*opening, *rng.sample(shuffled, len(shuffled)), *closing, *extra)

@@ -17,10 +17,11 @@ from __future__ import annotations
 from onethrone.nemesis.fault_types.interface import FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.pairs import COORDINATORS, FOLLOWER, LEADER
-from onethrone.nemesis.script import DETECTED, Context, ScenarioScript, several
+from onethrone.nemesis.scenarios import BRIEF
+from onethrone.nemesis.script import CRASH, DETECTED, Context, ScenarioScript, several
 from onethrone.nemesis.sweep import TAKES_SERVER_OUT, Probe, SweepRules, aimed_templates
 from onethrone.nemesis.targets import STORE_LEADER
-from onethrone.plugins.leases.nemesis.lease_roles import OUTLASTS_LEASE, roles_in
+from onethrone.plugins.leases.nemesis.lease_roles import CANDIDATE_TEMPLATES, LOSE_REPLIES, OUTLASTS_LEASE, roles_in
 from onethrone.plugins.leases.nemesis.view import CANDIDATES, WAITING, WORKING
 
 PROBE_LEASES, PROBE_EXTRA_S = 7, 2.0
@@ -39,6 +40,8 @@ class LeaseSweep(SweepRules):
         roles, target = roles_in(script.context), self.target(script.context, probe.role)
         if not (target and script.available([probe.fault_type], target)):
             return []
+        if own := [each for each in CANDIDATE_TEMPLATES if (each.type, each.targets) == (probe.fault_type, target)]:
+            return own
         # The lease's roles say which fault types suit each host, so the templates need not rule out any.
         usable = aimed_templates(probe._replace(role=LEADER), target)
         # Any shape but "deaf" needs firewall rules on the protected hosts too.
@@ -49,6 +52,12 @@ class LeaseSweep(SweepRules):
         return PROBE_LEASES * context.timeout_s + PROBE_EXTRA_S
 
     def hold_and_heal(self, script: ScenarioScript, probe: Probe, fault: str) -> None:
+        if (probe.fault_type, probe.role) == (LOSE_REPLIES, FOLLOWER):
+            # A waiting candidate asks for the lock only once, so it has to start anew to lose that reply.
+            restart = self._start(script, CRASH, FOLLOWER, fault)
+            script.sleep(BRIEF)
+            script.stop(restart)
+            script.sleep(seconds=PROBE_EXTRA_S)
         if FAULT_TYPES[probe.fault_type].effect in TAKES_SERVER_OUT:
             script.sleep(DETECTED)  # until a lease or a session has expired, even if its owner has not noticed
             script.converge()

@@ -47,7 +47,7 @@ def test_the_reply_to_every_step_of_a_request_is_lost_and_only_for_the_target() 
     with ensemble(2) as hosts:
         hosts.start("n1", SERVER)
         wait_for(lambda: hosts.sh("n1", "ss -Hltn sport 7000"), "the server listens")
-        hosts.ask("n1", "net", fault="f1", links={"10.42.0.2": {"lose_replies": True}})
+        hosts.ask("n1", "net", fault="f1", links={"10.42.0.2": {"lose_replies": 12}})
         resets = steps_with_a_reset(hosts, "n2")
         assert set(resets) == set(range(STEPS))
         assert steps_with_a_reset(hosts, "n1") == []

@@ -268,4 +268,5 @@ def test_basic_faults_that_were_never_generated_are_named_too() -> None:
 
 @pytest.mark.parametrize("name", lease_scenarios.LEASE_SCENARIOS)
 def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
-    check_chosen_scenario(name, lease_context(LeaseRoles(3, 3, USUAL, USUAL, store_detect_s=5.0), 2.0))
+    roles = LeaseRoles(3, 3, USUAL, (*USUAL, "lose-replies"), store_detect_s=5.0)
+    check_chosen_scenario(name, lease_context(roles, 2.0))
