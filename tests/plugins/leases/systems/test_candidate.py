@@ -33,10 +33,10 @@ def test_a_run_skews_the_clocks_of_candidates_only_on_request(folder: Path, faul
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault_sets", ["", "fault_sets.mine = ['clock', 'kill']"])
-def test_a_campaign_skews_them_only_on_request(folder: Path, fault_sets: str) -> None:
+def test_a_campaign_may_skew_them(folder: Path, fault_sets: str) -> None:
     (folder / "nightly.toml").write_text(f"{fault_sets}\ntargets = [{{system = './app.toml'}}]\n")
     plan = campaigns.load(folder / "nightly.toml")
-    assert ("clock" in campaigns.unsupported_faults(plan, plan.targets[0])) == (not fault_sets)
+    assert "clock" not in campaigns.unsupported_faults(plan, plan.targets[0])
 
 
 def test_a_crash_loop_backs_off_and_a_long_life_ends_that(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
