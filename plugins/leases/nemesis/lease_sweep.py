@@ -18,7 +18,7 @@ from onethrone.nemesis.fault_types.interface import FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.pairs import COORDINATORS, FOLLOWER, LEADER
 from onethrone.nemesis.scenarios import BRIEF
-from onethrone.nemesis.script import CRASH, DETECTED, Context, ScenarioScript, several
+from onethrone.nemesis.script import DETECTED, Context, ScenarioScript, several
 from onethrone.nemesis.sweep import TAKES_SERVER_OUT, Probe, SweepRules, aimed_templates
 from onethrone.nemesis.targets import STORE_LEADER
 from onethrone.plugins.leases.nemesis.lease_roles import CANDIDATE_TEMPLATES, LOSE_REPLIES, OUTLASTS_LEASE, roles_in
@@ -54,7 +54,7 @@ class LeaseSweep(SweepRules):
     def hold_and_heal(self, script: ScenarioScript, probe: Probe, fault: str) -> None:
         if (probe.fault_type, probe.role) == (LOSE_REPLIES, FOLLOWER):
             # A waiting candidate asks for the lock only once, so it has to start anew to lose that reply.
-            restart = self._start(script, CRASH, FOLLOWER, fault)
+            restart = self.take_out(script, FOLLOWER, fault)
             script.sleep(BRIEF)
             script.stop(restart)
             script.sleep(seconds=PROBE_EXTRA_S)

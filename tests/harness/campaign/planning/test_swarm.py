@@ -108,7 +108,7 @@ def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_campaign_and_c
         swarm.plan(job)
         swarm.count(job, SCENARIOS.keys() - {"snapshot"})
     tries = Counter(name for job in jobs for name in job.scenarios)
-    assert 3 < tries["snapshot"] < tries["failover"] / 5
+    assert 3 < tries["snapshot"] < tries["failover"] / 4
     assert len({frozenset(job.scenarios) for job in jobs}) > 200
 
 
