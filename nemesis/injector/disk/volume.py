@@ -14,7 +14,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import tempfile
 from collections.abc import Iterator
+from typing import IO
 
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.linux import run
@@ -29,6 +31,7 @@ class DataVolume:
     def __init__(self, path: str) -> None:
         self.path = path
         self._is_filled = False
+        self._ballast: IO[bytes] | None = None
 
     def mount(self) -> None:
         """Creates the folder, and mounts a tmpfs there that belongs to the parent folder's owner. Raises Refused."""
@@ -38,6 +41,9 @@ class DataVolume:
         run("mount", "-t", "tmpfs", "-o", options, "onethrone", self.path)
         if not os.path.ismount(self.path):
             raise Refused("%s is still not a mount point after mounting" % self.path)
+        # A tmpfs has at least one page, so an empty one could never be full. This file has no name, and uses that page.
+        self._ballast = tempfile.TemporaryFile(dir=self.path, buffering=0)  # noqa: SIM115
+        self._ballast.write(b"x")
 
     def free_bytes(self) -> int:
         """Returns the number of bytes that can still be written to the volume."""
