@@ -37,6 +37,7 @@ JOURNAL_COMMIT_NS = 5 * 10**9
 
 _EOF_AT_STARTUP = "EOFException in loading the database"
 _GAP_IN_LOG = ("skips past expected index", "but last log index is")
+_JETSTREAM_DISABLED = "JetStream out of resources, will be DISABLED"
 _TWO_LEADERS = ("two-leaders", "epoch-reused")
 
 
@@ -296,6 +297,17 @@ def votes_before_storing(violation: ViolationRecord, run: SignatureEvidence) -> 
         if violation.code in own_codes and violation.servers == unstored.servers:
             return True
     return False
+
+
+def stays_disabled_after_full_disk(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the servers that follow no leader have disabled JetStream, and have not restarted since."""
+    error = next((one for one in run.verdict.reported_errors if _JETSTREAM_DISABLED in one.signature), None)
+    if error is None or violation.code != "not-following" or not set(violation.servers) <= set(error.hosts):
+        return False
+    if error.time is None or error.time > violation.time:
+        return False
+    states = [state for host in violation.servers for state in run.timeline.between(host, error.time, violation.time)]
+    return all(state.is_report for state in states)
 
 
 # ---- pysyncobj -------------------------------------------------------------------------------------------------------

@@ -171,6 +171,7 @@ FINDINGS = (
         ("2.11.12", "2.12.4"),
         "https://github.com/nats-io/nats-server/pull/7698",
     ),
+    KnownBug("nats", "NATS disables JetStream after its disk was full", signatures.stays_disabled_after_full_disk),
     KnownBug(
         "pysyncobj",
         "pysyncobj forgets its term on restart, and loses acknowledged writes",

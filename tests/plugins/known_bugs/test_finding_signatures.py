@@ -262,3 +262,20 @@ def test_ovsdb_has_a_gap_in_its_log_only_after_its_own_disk_was_full(
     run = written(builder, tmp_path)
     assert run.violations("cannot-start")
     assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(
+    ("server", "restarts", "is_known"), [("n1", False, True), ("n2", False, False), ("n1", True, False)]
+)
+def test_nats_stays_out_only_on_the_server_that_disabled_jetstream_and_until_it_restarts(
+    server: str, restarts: bool, is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3, system="nats", settings=SETTINGS | {"version": "2.12.4"})
+    builder.elect("n3", epoch=1, at=0.5)
+    line = "JetStream out of resources, will be DISABLED"
+    builder.add("n1", "info", "complaint", {"signature": line, "line": line}, at=3)
+    run = written(builder, tmp_path)
+    add(run, "convergence", "not-following", [server], 80)
+    if restarts:
+        restart("n1", 10)(run)
+    assert (title_of(run) is not None) == is_known
