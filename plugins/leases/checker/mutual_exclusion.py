@@ -71,6 +71,11 @@ STORE_FAILOVER_ADVICE = (
     "A primary does not pass all its locks on to its replicas, so your program cannot prevent this. Make the work safe "
     "to run twice, or keep the lock in a service that replicates by consensus, such as etcd"
 )
+CLOCK_ADVICE = (
+    "Measure the lease with a monotonic clock, because the wall clock can jump. If your program already does, "
+    "use fencing tokens: make the protected resource reject work from an old leader"
+)
+_ADVICE = {"store-failover": STORE_FAILOVER_ADVICE, "clock": CLOCK_ADVICE}
 HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at least three times while you hold it"
 
 
@@ -146,7 +151,7 @@ def check(table: Table) -> Result:
         if _is_fenced(table, overlap):
             findings.add_statistic(finding)
         else:
-            finding.advice = STORE_FAILOVER_ADVICE if allowance.explained_by == "store-failover" else FENCING_ADVICE
+            finding.advice = _ADVICE.get(allowance.explained_by, FENCING_ADVICE)
             findings.append(finding, (), is_tolerated=True)
     late_work_reports = () if findings.count > len(limits) else _uncertainties_about_late_reports(table)
     reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]

@@ -592,6 +592,13 @@ def test_a_wrong_clock_is_allowed_for(
     assert verdict_of(builder) == expected
 
 
+def test_an_overlap_after_a_clock_step_advises_a_monotonic_clock(tmp_path: Path) -> None:
+    builder = handover(25)
+    builder.effect("clock", [{"clock": ["n2"]}], 12, 30, size={"delay_s": 60})
+    findings = [finding for result in builder.check(tmp_path).results for finding in result.findings]
+    assert ["monotonic clock" in finding.advice for finding in findings if finding.code == "overlap"] == [True]
+
+
 @pytest.mark.parametrize(("host", "size", "stops_at", "expected"), [
     ("n2", {"drift": 0.5}, 27, "passed clock"),
     ("n2", {"drift": 0.5}, 30, "overlap"),
