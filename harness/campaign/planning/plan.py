@@ -578,7 +578,9 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, target: Target, fault_set: st
         fault_types = supported
     if hosts.names and _has_membership_changes(fault_types):
         run = _run_with_any_faults(plan, _with_spares(plan, hosts), target)
-    return run.replace(name=name, seed=seed, nemesis=msgspec.structs.replace(run.nemesis, faults=fault_types))
+    if fault_types:
+        run = run.with_key("nemesis.faults", fault_types).with_key("nemesis.campaign_faults", None)
+    return run.replace(name=name, seed=seed)
 
 
 def _has_membership_changes(fault_types: Collection[str]) -> bool:
