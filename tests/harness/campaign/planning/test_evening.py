@@ -48,7 +48,7 @@ def test_a_system_alone_gets_the_whole_campaign_and_a_dry_run_touches_nothing(ca
     assert (etcd["name"], etcd["runs"], etcd["hosts"], etcd["servers"]) == ("etcd", 218, ["lab:5"], [3, 5])
     assert (forecast["canary"], forecast["shrink_each_s"]) == ("", 1800)
     _, out, _ = command(capsys, "campaign", "--system", "etcd", "--hosts", "a,b,c", "--for", "10m", "--dry-run")
-    for words in ("etcd-fast: about 6 runs of 60 s on a,b,c", "  3 servers, ", "5 min in total"):
+    for words in ("etcd-fast: about 6 runs of 60 s on a,b,c", "  3 servers, ", "2 min 30 s in total"):
         assert words in out
     assert "are skipped there: disk-full, dns, new-address\n" in out
     _, out, _ = command(capsys, "campaign", "--system", "consul", "--for", "1h", "--dry-run", "-v")
