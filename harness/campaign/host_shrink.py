@@ -46,7 +46,7 @@ FAULT_TYPES_LISTED = 6
 
 _SKIPPED: dict[Status, str] = {
     "off": "Not shrunk: the plan disables shrinking ([shrink] share = 0).",
-    "out-of-time": "Not shrunk: the campaign had no time left.",
+    "out-of-time": "Not shrunk: the campaign had no time left for shrinking.",
 }
 
 

@@ -36,7 +36,7 @@ class EnsembleState:
     prepared: set[str] = field(default_factory=set)
     """The targets that have had a run here in this session, and so have nothing left to download."""
     shrinking_s: float = 0.0
-    """The time that all shrinks of these workers took in this session."""
+    """The time that all shrinks of these workers took in this session, each multiplied by its `shrink_weight`."""
     out_of_time: bool = False
     """True if no further run would finish before the end of the session."""
     backoff_until: float = 0.0
@@ -62,6 +62,8 @@ class Worker:
     """The time limit of the worker's current run, or the seconds that its current shrink on hosts may take."""
     labs: int = 1
     """The number of labs that the current job may use. Only a shrink gets more than one."""
+    shrink_weight: float = 1.0
+    """How much each second of the current shrink counts against `[shrink] share`."""
     tries: int = 0
 
     @property

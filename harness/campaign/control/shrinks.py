@@ -12,9 +12,7 @@ from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.time_limits import (
     STOP,
 )
-from onethrone.harness.campaign.workers import (
-    Worker,
-)
+from onethrone.harness.campaign.workers import Worker, labs_in_use
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import exit_reason, stop_orphans
 from onethrone.harness.util.formats import durations
@@ -50,8 +48,9 @@ class ShrinkQueue:
         pending = min(waiting, key=lambda each: host_shrink.urgency(each.job, totals))
         self._state.waiting.remove(pending)
         targets = len({each.job.target for each in waiting})
-        left_s = min(self._session.left_for_shrinking_s(worker), self._session.time.left_s(STOP))
-        budget_s = host_shrink.budget_s(pending.job, totals, self._session.plan, left_s, targets)
+        # Beside other runs, a shrink has at most half of the labs, so it costs the search half of its time.
+        worker.shrink_weight = 0.5 if worker.pool is not None and labs_in_use(self._session.workers) else 1.0
+        budget_s = host_shrink.budget_s(pending.job, totals, self._session.plan, self._left_s(worker), targets)
         if skipped := host_shrink.reason_to_skip(pending.job, totals, self._session.plan, budget_s):
             self._state.count_host_shrink(pending.job, skipped)
             return None
@@ -60,6 +59,12 @@ class ShrinkQueue:
         )
         worker.limit_s = budget_s
         return pending
+
+    def _left_s(self, worker: Worker) -> float:
+        """Returns how long the worker's next shrink could go on. No one failure gets more seconds than the share."""
+        session = self._session
+        share_s = session.plan.shrink.share * session.time.length_s
+        return min(session.left_for_shrinking_s(worker) / worker.shrink_weight, share_s, session.time.left_s(STOP))
 
     def give_up(self) -> None:
         """If the time is up, records the waiting shrinks as skipped. After any other stop, they wait for `--resume`."""
@@ -95,7 +100,7 @@ class ShrinkQueue:
     def count(self, worker: Worker, job: Job, error: str) -> None:
         """Records the result and duration of a shrink on hosts, and frees the worker. `error` is why it failed."""
         took_s, worker.pending = self._session.clock.now() - worker.started_at, None
-        worker.shared.shrinking_s += took_s
+        worker.shared.shrinking_s += took_s * worker.shrink_weight
         interrupted = self._session.stop_reason not in ("", TIME_UP)
         result = host_shrink.result_of(
             job, self._state.totals, self._session.folder, took_s, error, interrupted=interrupted

@@ -189,6 +189,24 @@ def test_all_labs_together_shrink_for_a_quarter_of_the_campaign_and_one_failure_
         assert (taken and worker.limit_s) == limit_s
 
 
+@pytest.mark.parametrize(("spent_s", "limit_s"), [(0, 120), (60, 120), (90, 60), (120, None)])
+def test_a_shrink_beside_other_runs_costs_half_of_its_time(
+    tmp_path: Path, spent_s: float, limit_s: float | None
+) -> None:
+    plan = from_document({"hosts": {"ensembles": ["lab:3"], "jobs": 2}, "targets": TARGETS})
+    controller = Controller(tmp_path, plan, SessionClock(480), lambda _: None)
+    with contextlib.closing(controller.state):
+        fail(controller.state, "first", "lost-write")
+        worker, other, _ = controller._session.workers
+        other.shared.shrinking_s, other.child = spent_s, ChildProcess.__new__(ChildProcess)
+        taken = controller._shrinks.take(worker, controller._shrinks.due(worker))
+        assert (taken and worker.limit_s) == limit_s
+        if taken:
+            worker.started_at = controller._session.clock.now() - 40
+            controller._shrinks.count(worker, taken.job, "")
+            assert worker.shared.shrinking_s == pytest.approx(spent_s + 20, abs=5)
+
+
 @pytest.mark.parametrize(("spent_s", "budgets"), [(20, ["100s"]), (120, [])])
 def test_the_simulator_shrinks_for_a_quarter_of_the_campaign(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spent_s: float, budgets: list[str]
