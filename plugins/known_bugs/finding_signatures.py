@@ -38,6 +38,8 @@ JOURNAL_COMMIT_NS = 5 * 10**9
 _EOF_AT_STARTUP = "EOFException in loading the database"
 _GAP_IN_LOG = ("skips past expected index", "but last log index is")
 _JETSTREAM_DISABLED = "JetStream out of resources, will be DISABLED"
+_FAILURE_MODE = "entering failure mode"
+_PARTIAL_RECORD = "Last transaction was partial"
 _TWO_LEADERS = ("two-leaders", "epoch-reused")
 
 
@@ -248,6 +250,14 @@ def logs_out_of_order(run: SignatureEvidence) -> bool:
     )
 
 
+def partial_record_hides_writes(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if writes were lost after a server's disk was full, and that server found a partial log record."""
+    acknowledged_at = run.lost_write_times(violation)
+    hosts = {host for one in run.verdict.reported_errors if _PARTIAL_RECORD in one.signature for host in one.hosts}
+    earlier = run.faults_during(0, min(acknowledged_at)) if acknowledged_at else []
+    return any(fault.type == "disk-full" and not hosts.isdisjoint(fault.affected("disk")) for fault in earlier)
+
+
 # ---- NATS ------------------------------------------------------------------------------------------------------------
 
 
@@ -301,7 +311,12 @@ def votes_before_storing(violation: ViolationRecord, run: SignatureEvidence) -> 
 
 def stays_disabled_after_full_disk(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if the servers that follow no leader have disabled JetStream, and have not restarted since."""
-    error = next((one for one in run.verdict.reported_errors if _JETSTREAM_DISABLED in one.signature), None)
+    return _stays_out_since(_JETSTREAM_DISABLED, violation, run)
+
+
+def _stays_out_since(words: str, violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the servers that follow no leader have logged this error, and have not restarted since."""
+    error = next((one for one in run.verdict.reported_errors if words in one.signature), None)
     if error is None or violation.code != "not-following" or not set(violation.servers) <= set(error.hosts):
         return False
     if error.time is None or error.time > violation.time:
@@ -419,3 +434,18 @@ def full_disk_leaves_gap(violation: ViolationRecord, run: SignatureEvidence) -> 
         return False
     earlier = run.faults_during(0, violation.time)
     return any(fault.type == "disk-full" and violation.servers[0] in fault.affected("disk") for fault in earlier)
+
+
+def stays_in_failure_mode(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the servers that follow no leader have entered failure mode, and have not restarted since."""
+    return _stays_out_since(_FAILURE_MODE, violation, run)
+
+
+# ---- Redis -----------------------------------------------------------------------------------------------------------
+
+
+def refuses_writes_after_failed_sync(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if clients kept getting the error for a bad disk, after a fault had made syncs fail."""
+    if violation.guarantee != "availability" or "MISCONF" not in violation.message:
+        return False
+    return any(fault.type == "disk-failing" for fault in run.faults_during(0, violation.time))

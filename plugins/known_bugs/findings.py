@@ -140,6 +140,7 @@ FINDINGS = (
         signatures.stale_follower_wins,
         not_seen_from="3.9.3",
     ),
+    KnownBug("zookeeper", "ZooKeeper loses writes after its disk was full", signatures.partial_record_hides_writes),
     KnownBug(
         "zookeeper", "ZooKeeper forgets its accepted epoch in a power cut", signatures.power_cut_undoes_accepted_epoch
     ),
@@ -195,5 +196,10 @@ FINDINGS = (
         url="https://github.com/hashicorp/raft/issues/696",
     ),
     KnownBug("ovsdb", "ovsdb cannot restart after its disk was full", signatures.full_disk_leaves_gap),
+    KnownBug("ovsdb", "ovsdb stays in failure mode after its disk was full", signatures.stays_in_failure_mode),
+    *(
+        KnownBug(system, "Redis refuses all writes after one failed sync", signatures.refuses_writes_after_failed_sync)
+        for system in ("redis-cluster", "redis-sentinel")
+    ),
 )
 """The known bugs of servers. For each system, the worst comes first."""

@@ -106,8 +106,11 @@ REAL_BUGS = (
 def _planted_bug(name: str, library: str, recipe: libraries.Recipe) -> Bug:
     mutant, build = recipe.bugs[name], libraries.BUILDS / library
 
-    def violates_its_guarantees(run: Run) -> bool:
-        return not set(mutant.violates).isdisjoint(run.verdict.violated)
+    def may_be_this_bug(run: Run) -> bool:
+        # The unchanged system has bugs too. The search must go on after those, and their control would fail anyway.
+        if findings.match(run.verdict, Timeline.of(history.read(run.folder))):
+            return False
+        return not (mutant.violates and set(mutant.violates).isdisjoint(run.verdict.violated))
 
     return Bug(
         name,
@@ -116,7 +119,7 @@ def _planted_bug(name: str, library: str, recipe: libraries.Recipe) -> Bug:
         system=recipe.system or str(build / f"{library}.toml"),
         setting=recipe.switch.format(mutant=name),
         cure=recipe.switch.format(mutant="none"),
-        symptom=violates_its_guarantees if mutant.violates else None,
+        symptom=may_be_this_bug,
         more_options=tuple(option.format(build=build) for option in mutant.options),
         budget_s=mutant.minutes * 60,
         is_expected=mutant.expected,

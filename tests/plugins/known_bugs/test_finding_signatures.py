@@ -279,3 +279,32 @@ def test_nats_stays_out_only_on_the_server_that_disabled_jetstream_and_until_it_
     if restarts:
         restart("n1", 10)(run)
     assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(("line", "is_known"), [("entering failure mode due to I/O error", True), ("|ERR|x", False)])
+def test_ovsdb_stays_out_only_after_entering_failure_mode(line: str, is_known: bool, tmp_path: Path) -> None:
+    builder = HistoryBuilder(3, system="ovsdb")
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.add("n1", "info", "complaint", {"signature": line, "line": line}, at=3)
+    run = written(builder, tmp_path)
+    add(run, "convergence", "not-following", ["n1"], 80)
+    assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(
+    ("name", "edit", "title"),
+    [
+        ("zookeeper-full-disk", (), "ZooKeeper loses writes after its disk was full"),
+        ("zookeeper-full-disk", ("Last transaction was partial", "Another error"), None),
+        ("zookeeper-full-disk", ("disk-full", "disk-slow"), None),
+        ("redis-failed-sync", (), "Redis refuses all writes after one failed sync"),
+        ("redis-failed-sync", ("MISCONF", "READONLY"), None),
+        ("redis-failed-sync", ("disk-failing", "disk-slow"), None),
+    ],
+)
+def test_a_disk_bug_needs_both_its_fault_and_its_error(
+    name: str, edit: tuple[str, str], title: str | None, tmp_path: Path
+) -> None:
+    run = recorded(name, tmp_path, *filter(None, [edit]))
+    assert run.verdict.valid is False
+    assert title_of(run) == title
