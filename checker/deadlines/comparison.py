@@ -34,7 +34,7 @@ def compare(table: Table, gaps: Iterable[Gap]) -> GapComparison:
             if not piece.is_overdue:
                 if gap.faults == "sure":
                     result.met.append(piece)
-            elif gap.faults == "sure" and (missed := [one for one in _best_case(table, piece) if one.is_overdue]):
+            elif missed := _certain_misses(table, gap, piece):
                 result.missed += missed
             else:
                 undecided.append(piece)
@@ -43,6 +43,19 @@ def compare(table: Table, gaps: Iterable[Gap]) -> GapComparison:
         if not any(map(piece.is_same_outage, result.overdue)):
             result.unclear.append((piece, _main_uncertainty(table, piece)))
     return result
+
+
+def is_missed(table: Table, gap: Gap) -> bool:
+    """Returns True if `compare` would find a missed deadline. This is faster, because it explains no unclear piece."""
+    pieces = after_allowances(table, gap, table.checked_until)
+    return any(piece.is_overdue and _certain_misses(table, gap, piece) for piece in pieces)
+
+
+def _certain_misses(table: Table, gap: Gap, piece: GapPiece) -> list[GapPiece]:
+    """Returns the parts of a gap's overdue piece that are overdue whatever the uncertainties hide."""
+    if gap.faults != "sure":
+        return []
+    return [part for part in _best_case(table, piece) if part.is_overdue]
 
 
 def after_allowances(table: Table, gap: Gap, until: int) -> list[GapPiece]:

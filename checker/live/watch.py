@@ -61,7 +61,7 @@ from typing import Final, Self
 from onethrone.checker.analysis import recovery
 from onethrone.checker.deadlines import forwarding, leaders, step_downs, writes
 from onethrone.checker.deadlines.boots import boots
-from onethrone.checker.deadlines.comparison import compare
+from onethrone.checker.deadlines.comparison import is_missed
 from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts import dns, replicas, restarts
 from onethrone.checker.facts.conditions import NOBODY, Hosts, certain_majority, conditions, converged
@@ -166,9 +166,9 @@ class Watch(ABC):
         """
         if (run := self.live.run) is None:
             return ""
-        table = self.live.table
-        self._plugin_alarms = sum(condition.count_alarms(table, now_ns) for condition in self.live.conditions)
-        if any(condition.pending_restarts(table, now_ns) for condition in self.live.conditions):
+        # Reading `live.table` may rebuild it, which most calls can avoid in a run without conditions.
+        self._plugin_alarms = sum(condition.count_alarms(self.live.table, now_ns) for condition in self.live.conditions)
+        if any(condition.pending_restarts(self.live.table, now_ns) for condition in self.live.conditions):
             self.live.step_at = now_ns  # the step is not complete until its servers run
             self.awaited_clients = []
             return ""
@@ -503,7 +503,7 @@ def has_missed(table: Table, gap: Gap, deadline_ns: int, now_ns: int) -> bool:
     """Returns True if an open gap has certainly missed this deadline by `now_ns`."""
     if now_ns - gap.since <= deadline_ns:  # a run asks many times a second
         return False
-    return bool(compare(table, [replace(gap, until=now_ns, deadline_ns=deadline_ns)]).missed)
+    return is_missed(table, replace(gap, until=now_ns, deadline_ns=deadline_ns))
 
 
 def has_time_left(table: Table, gap: Gap, now_ns: int) -> bool:

@@ -53,6 +53,13 @@ def test_the_application_gets_its_time_to_find_a_new_primary(back_at: int, end_s
     assert ended_s == pytest.approx(end_s, abs=1.5)
 
 
+def test_a_wait_that_cannot_be_over_yet_builds_no_table() -> None:
+    watch = ConvergenceWatch(DETECT_S)
+    watch.feed(op for at_s, _, op in sorted(isolated_leader().entries, key=lambda entry: entry[:2]) if at_s <= 2.1)
+    assert watch.outcome(2_100_000_000) == ""
+    assert watch.live._table is None
+
+
 def test_a_leader_that_falls_at_once_has_not_stayed() -> None:
     builder = isolated_leader()
     builder.state("n2", at=3.15)
