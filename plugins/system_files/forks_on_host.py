@@ -25,6 +25,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import importlib.machinery
+import io
 import json
 import os
 import select
@@ -107,6 +108,12 @@ class ForkServer:
         for descriptor in (*streams, *self._status_pipes.values(), self._exits, self._exit_signal):
             os.close(descriptor)
         self._status_pipes.clear()
+        # The old objects remember that /dev/null can seek, so a script could not change their encoding on a pipe.
+        for number, name in ((1, "stdout"), (2, "stderr")):
+            old = getattr(sys, name)
+            new = io.TextIOWrapper(io.FileIO(number, "w", closefd=False), old.encoding, old.errors, write_through=True)
+            setattr(sys, name, new)
+            setattr(sys, f"__{name}__", new)
 
     def _load(self, script: str) -> types.CodeType:
         """Returns a script's code, and puts its folder first on `sys.path`. The first time, imports its libraries."""

@@ -25,6 +25,8 @@ import time
 import own
 from library import IMPORTER
 
+for stream in (sys.stdout, sys.stderr):
+    stream.reconfigure(encoding="utf-8")  # this fails if Python takes the pipe for a file in which it can seek
 for line in sys.stdin:
     if line == "write 3\\n":
         sys.exit("out of memory")
