@@ -12,6 +12,7 @@ from onethrone.harness.campaign.planning.plan import HOSTS_CANNOT, CampaignPlan,
 from onethrone.harness.campaign.planning.rotation import combinations
 from onethrone.harness.campaign.planning.swarm import PAIRS_PER_SCENARIO, takes_long
 from onethrone.harness.plan import thresholds
+from onethrone.harness.plan.checks import power_capabilities
 from onethrone.harness.plan.schema import (
     Plan,
     ensemble_of,
@@ -151,11 +152,11 @@ def _runnable_scenarios(plan: CampaignPlan, run: Plan) -> list[str]:
 def _assumed_capabilities(plan: CampaignPlan, run: Plan) -> run_schedule.Capabilities:
     """Returns the fault injection back ends that each host is assumed to support, without contacting the hosts.
 
-    The power command, and the back ends of the plan's `unsupported_faults`, are taken to be unavailable.
+    The back ends of the plan's `unsupported_faults` are taken to be unavailable. So is a real power cut, except on
+    hosts that are known to have one.
     """
-    lacking = {
-        POWER,
-        *(backend for fault_type in plan.hosts.unsupported_faults for backend in FAULT_TYPES[fault_type].backends),
-    }
+    lacking = {backend for fault_type in plan.hosts.unsupported_faults for backend in FAULT_TYPES[fault_type].backends}
+    if not power_capabilities(run):
+        lacking.add(POWER)
     host = {name: HOSTS_CANNOT if backend in lacking else "" for name, backend in backends_of(plugins_of(run)).items()}
     return run_schedule.usable_capabilities(dict.fromkeys(host_names(run), host), system_of(run), run)

@@ -12,7 +12,7 @@ from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.planning.job_plan import plan_of
+from onethrone.harness.campaign.planning.job_plan import plan_of, possible_probes
 from onethrone.harness.campaign.planning.plan import from_document
 from onethrone.harness.campaign.planning.sweep import SweepProgress, SweepTime, sweep_time
 from onethrone.harness.campaign.planning.time_limits import RunLength, SessionClock
@@ -115,3 +115,12 @@ def test_a_probe_is_complete_if_its_fault_had_an_effect_and_the_server_was_resta
     covered = Coverage()
     covered.record_faults(faults)
     assert covered.probes == {"kill-follower-probe": Reach(tried=1, reached=reached)}
+
+
+@pytest.mark.parametrize(("ensemble", "has_power_cuts"), [("lab:3", True), ("vms:3", False)])
+def test_the_sweep_has_power_cuts_only_on_hosts_whose_runs_have_them(ensemble: str, has_power_cuts: bool) -> None:
+    """A probe that no run can inject would stay untried, and keep the sweep going until half time."""
+    plan = from_document({"hosts": {"ensembles": [ensemble]}, "targets": [{"system": "etcd", "speedup": 1}]})
+    probes = possible_probes(plan, Job("h1", "hosts", ensemble, "etcd", 3, "all")).weights
+    assert "kill-leader-probe" in probes
+    assert ("power-cut-leader-probe" in probes) is has_power_cuts
