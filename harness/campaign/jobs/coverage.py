@@ -189,8 +189,8 @@ class Coverage(msgspec.Struct):
             if (name := label.rpartition(".")[0]) in PAIRS:
                 is_complete = sum(1 for fault in own if fault.counts) == 2
                 self.pairs[name] = self.pairs.get(name, Reach()) + Reach(tried=1, reached=int(is_complete))
-            elif probe_named(name):
-                is_complete = _is_complete_probe(own)
+            elif probe := probe_named(name):
+                is_complete = own[0].type == probe.fault_type and _is_complete_probe(own)  # limits may omit the fault
                 self.probes[name] = self.probes.get(name, Reach()) + Reach(tried=1, reached=int(is_complete))
 
     def record_fault(self, fault: InjectedFault) -> None:

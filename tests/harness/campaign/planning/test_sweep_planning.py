@@ -124,3 +124,14 @@ def test_the_sweep_has_power_cuts_only_on_hosts_whose_runs_have_them(ensemble: s
     probes = possible_probes(plan, Job("h1", "hosts", ensemble, "etcd", 3, "all")).weights
     assert "kill-leader-probe" in probes
     assert ("power-cut-leader-probe" in probes) is has_power_cuts
+
+
+def test_a_probe_whose_single_fault_was_left_out_is_not_complete() -> None:
+    """`never` can remove the clock fault from the schedule, and leave the kills that follow it."""
+    faults = [
+        InjectedFault(f"f{number}", "kill", number, "verified", targets=["n2"], scenario="clock-coordinators-probe.1")
+        for number in range(2)
+    ]
+    covered = Coverage()
+    covered.record_faults(faults)
+    assert covered.probes == {"clock-coordinators-probe": Reach(tried=1, reached=0)}
