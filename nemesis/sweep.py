@@ -20,6 +20,7 @@ The rules:
 
 Example: a probe for three servers that can only be killed. The fault is s1, and s4 is the restart.
 
+    >>> import random
     >>> script = ScenarioScript(random.Random(1), Context(3, ("kill",)))
     >>> [(fault.id, fault.targets) for fault in Probe("kill", "", FOLLOWER).scenario.generate(script)]
     [('s1', 'follower'), ('s2', 'follower except @s1'), ('s3', 'all except @s1 and @s2'), ('s4', '@s1')]

@@ -17,7 +17,8 @@ The first of these rules that applies to an exit decides:
 5.  A SIGKILL that we did not send makes the run inconclusive.
 6.  It is explained until the server has rejoined after a fault of its data, DNS name or disk, or after a power cut that
     the system does not guarantee to survive. If the server kept its role, this lasts up to `boot_s`. It is also
-    explained while the data is `suspect`, and if the server got a wrong DNS answer for a peer while rejoining.
+    explained while the data is `suspect`, if the server got a wrong DNS answer for a peer while rejoining, and for
+    `LATE_DISK_ERROR_NS` after a disk fault.
 7.  While the server is rejoining, the exit is only counted, unless it is an abort.
 8.  Any other exit is a crash, even if the server is restarted. If its exit status is unknown, the run is inconclusive.
 
@@ -55,6 +56,9 @@ from onethrone.checker.model.wording import GuaranteeSummary, Phrases
 from onethrone.checker.text.plural import plural
 from onethrone.checker.violations.dns_outages import dns_outage
 from onethrone.checker.violations.findings import Findings
+
+LATE_DISK_ERROR_NS = 5 * 10**9
+"""How long after a disk fault a server may still exit, even if it has rejoined. A background thread's error is late."""
 
 POWER_CUT: Final = "power-cut"
 """The fault type that loses unsynced data. It lists the same effects as a kill, so only its name identifies it."""
@@ -407,7 +411,9 @@ def _after_kills(table: Table, host: str) -> Intervals:
 @derived
 def _aftereffects(table: Table, host: str) -> Intervals:
     """Returns the times at which a past fault of a server's disk, data, DNS name or power still explains an exit."""
-    return _until_rejoined(table, host, table.when("broken", of=host).may) | _lasting_damage(table, host)
+    broken = table.when("broken", of=host).may
+    just_after = Intervals((since, min(FOREVER, until + LATE_DISK_ERROR_NS)) for since, until in broken)
+    return _until_rejoined(table, host, broken) | just_after | _lasting_damage(table, host)
 
 
 @derived

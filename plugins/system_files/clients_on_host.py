@@ -43,9 +43,9 @@ from collections.abc import Callable
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 if TYPE_CHECKING or __package__:
-    from onethrone.plugins.system_files.commands_on_host import OUTPUT_MAX, Commands, end_client
+    from onethrone.plugins.system_files.commands_on_host import OUTPUT_MAX, UNBUFFERED, Commands, end_client
 else:
-    from commands_on_host import OUTPUT_MAX, Commands, end_client
+    from commands_on_host import OUTPUT_MAX, UNBUFFERED, Commands, end_client
 
 OPERATIONS = ("write", "read", "read_all", "append")
 READ_ALL_MAX = 16 << 20
@@ -263,7 +263,7 @@ class DriverPool:
         """The number of sessions that are waiting in `take`."""
         self._commands = commands
         self._command = command
-        self._variables = {"PYTHONUNBUFFERED": "1"}  # a missing flush is the most common mistake
+        self._variables = dict(UNBUFFERED)
         if via is not None:
             self._variables["ONETHRONE_VIA"] = via
         self._idle: list[ClientProcess] = []

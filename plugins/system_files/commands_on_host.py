@@ -87,6 +87,8 @@ LIBRARY = "lib"
 """The folder next to this program with the modules that scripts may import (`onethrone.on_host`)."""
 CHECK_LOG = "--check-log"
 CLIENTS_PROGRAM, CLIENTS_LOG = "clients_on_host.py", "clients.log"
+UNBUFFERED = {"PYTHONUNBUFFERED": "1"}
+"""For drivers, whose most common mistake is a missing flush."""
 FORKS_PROGRAM = "forks_on_host.py"
 FORK_S = 20.0
 """Maximum number of seconds to wait for the fork server, which first has to import the driver's libraries."""
@@ -429,7 +431,7 @@ class Commands:
         while True:
             last = None
             with contextlib.suppress(OSError):
-                driver = self.start_client(self.config["poll"], {}, merges_stderr=True)
+                driver = self.start_client(self.config["poll"], UNBUFFERED, merges_stderr=True)
                 try:
                     while (last := _next_line(driver)) and driver.poll() is None:
                         yield last

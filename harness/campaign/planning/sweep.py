@@ -13,7 +13,8 @@ The rules:
     the least tried probes are repeated.
 3.  Among equally tried probes, the order is random, but favors a high weight. The seed of the run decides it.
 4.  A probe counts as tried as soon as it is planned, so that parallel runs get different probes. That is withdrawn if
-    the run ends before it gets to the probe, for example because an earlier probe found a failure.
+    the run ends before it gets to the probe, for example because an earlier probe found a failure. The first probe of a
+    run is never withdrawn, or one that the hosts cannot inject would be planned for ever.
 5.  If a plug-in has scenarios for what the user asked to test, such as an application, the first run is left to them.
 """
 
@@ -88,4 +89,4 @@ class SweepProgress:
             return
         # Without any coverage, the run was discarded and will be repeated, or had a planted bug and is not measured.
         if tried or is_aborted:
-            self._attempts -= Counter(name for name in job.probes if name not in tried)
+            self._attempts -= Counter(name for name in job.probes[1:] if name not in tried)

@@ -24,6 +24,7 @@ from typing import BinaryIO
 from onethrone.checker import catalog
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, decode
+from onethrone.checker.live.recovery_conditions import delays_of
 from onethrone.checker.loading import tabulate
 from onethrone.checker.model.results import ViolationRecord
 from onethrone.checker.model.schema import InvalidValue
@@ -80,7 +81,7 @@ class LiveChecker:
         record = self._record
         if record is not None and len(record) > self._checked_ops and (record.end or time.monotonic() >= self._due):
             self._checked_ops, self._due = len(record), time.monotonic() + len(record) // OPS_PER_S
-            record.known_until = record.last.time - ORDER_NS
+            record.known_until = max(1, record.last.time - ORDER_NS - delays_of(record.run).buffer_ns)
             with self._catching_invalid_ops():
                 guarantees = catalog.guarantees_of(record.run.election, record.run.plugins).values()
                 results, _ = check_guarantees(tabulate(record, record.run), guarantees)

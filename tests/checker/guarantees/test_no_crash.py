@@ -136,7 +136,7 @@ def test_a_fault_explains_exits_until_the_server_has_rejoined(
     builder.state("n1", at=7.1)
     if rejoins:
         builder.follow("n1", "n3", 1, at=7.5)
-    exits(builder, value, 8 if rejoins else 60)
+    exits(builder, value, 13 if rejoins else 60)
     builder.started("n1", at=61)
     assert answer(checked(builder, tmp_path)) == expected
 
@@ -199,6 +199,19 @@ def test_a_server_may_exit_because_of_its_disk_but_must_come_back(
         builder.started("n1", at=at + 1.01)
     if expected == "passed":
         builder.follow("n1", "n3", 1, at=last_exit_at + 2)
+    assert answer(checked(builder, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("exit_at", "expected"), [(7.4, "passed"), (11.5, "passed"), (12.5, "crash")])
+def test_a_server_may_notice_a_disk_error_just_after_it_has_rejoined(
+    exit_at: float, expected: str, tmp_path: Path
+) -> None:
+    builder = led()
+    builder.fault("f1", "disk-failing", [{"disk": ["n1"]}], begin=5, end=7)
+    builder.follow("n1", "n3", 1, at=7.1)
+    exits(builder, ERROR, exit_at)
+    builder.started("n1", at=exit_at + 1)
+    builder.follow("n1", "n3", 1, at=exit_at + 2)
     assert answer(checked(builder, tmp_path)) == expected
 
 

@@ -61,7 +61,7 @@ def test_the_seed_decides_the_order_and_a_much_higher_weight_comes_first() -> No
     assert {probes[0] for probes in firsts} == {"f"}
 
 
-@pytest.mark.parametrize(("tried", "is_aborted", "again"), [(1, False, 1), (2, False, 0), (0, True, 2), (0, False, 0)])
+@pytest.mark.parametrize(("tried", "is_aborted", "again"), [(1, False, 1), (2, False, 0), (0, True, 1), (0, False, 0)])
 def test_the_probes_that_a_run_did_not_get_to_are_planned_again(tried: int, is_aborted: bool, again: int) -> None:
     sweep = SweepProgress()
     first, _, _ = plan_runs(sweep, [EARLY] * 3)
