@@ -231,19 +231,18 @@ class JournalState:
     def _add_run(self, pending: PendingJob, outcome: JobOutcome, at: float) -> None:
         """Appends a finished run to `runs`, and records which scenarios it tested, for planning later runs.
 
-        An aborted run is also noted in `aborted`, unless it is a rerun or part of the sweep, which plans its missing
-        probes again by itself. A self-test is only appended.
+        An aborted run is also noted in `aborted`, unless it is a rerun. A self-test is only appended.
         """
         job, covered = pending.job, outcome.coverage
         if job.probes:
-            self.sweeps[job.target].count(job, covered.probes, is_aborted=outcome.verdict == "aborted")
+            self.sweeps[job.target].count(job, covered.probes)
         elif not job.canary:
             reached = [name for name in job.scenarios if covered.scenarios.get(name, Reach()).reached]
             skipped = [name for name in job.scenarios if covered.scenarios.get(name) == Reach()]
             skipped += [name for name in job.pairs if name not in covered.pairs]
             self.swarms[job.target].count(job, reached, skipped)
-            if outcome.verdict == "aborted" and not job.is_repeat:
-                self.aborted[job.id] = job
+        if outcome.verdict == "aborted" and not (job.canary or job.is_repeat):
+            self.aborted[job.id] = job
         if not self._keeps_coverage:  # retention still needs the slowest elections
             outcome = replace(outcome, coverage=Coverage(slowest=covered.slowest[:SLOWEST_SHOWN]), summary="")
         runs_before = len(self.runs) if pending.runs_before is None else pending.runs_before

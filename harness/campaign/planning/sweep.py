@@ -83,10 +83,10 @@ class SweepProgress:
             self._sweep_runs += 1
             self._attempts.update(job.probes)
 
-    def count(self, job: Job, tried: Collection[str], *, is_aborted: bool) -> None:
+    def count(self, job: Job, tried: Collection[str]) -> None:
         """Records a finished run of the sweep, which got to the probes in `tried`."""
         if job.is_repeat:  # its probes were counted with the run that it repeats
             return
-        # Without any coverage, the run was discarded and will be repeated, or had a planted bug and is not measured.
-        if tried or is_aborted:
+        # Without any coverage, the run will be repeated or replaced, or had a planted bug and is not measured.
+        if tried:
             self._attempts -= Counter(name for name in job.probes[1:] if name not in tried)

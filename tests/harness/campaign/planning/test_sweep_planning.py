@@ -61,14 +61,21 @@ def test_the_seed_decides_the_order_and_a_much_higher_weight_comes_first() -> No
     assert {probes[0] for probes in firsts} == {"f"}
 
 
-@pytest.mark.parametrize(("tried", "is_aborted", "again"), [(1, False, 1), (2, False, 0), (0, True, 1), (0, False, 0)])
-def test_the_probes_that_a_run_did_not_get_to_are_planned_again(tried: int, is_aborted: bool, again: int) -> None:
+@pytest.mark.parametrize(("tried", "again"), [(1, 1), (2, 0), (0, 0)])
+def test_the_probes_that_a_run_did_not_get_to_are_planned_again(tried: int, again: int) -> None:
     sweep = SweepProgress()
     first, _, _ = plan_runs(sweep, [EARLY] * 3)
-    sweep.count(first, first.probes[:tried], is_aborted=is_aborted)
+    sweep.count(first, first.probes[:tried])
     (following,) = plan_runs(sweep, [EARLY])
     assert bool(following.probes) == bool(again)
     assert set(following.probes[:again]) == set(first.probes[2 - again :])
+
+
+def test_a_probe_that_the_hosts_cannot_inject_does_not_keep_the_sweep_going() -> None:
+    sweep = SweepProgress()
+    first, _, _ = plan_runs(sweep, [EARLY] * 3)
+    sweep.count(first, tried=first.probes[1:])
+    assert pattern(plan_runs(sweep, [EARLY])) == "."
 
 
 @pytest.mark.parametrize(
