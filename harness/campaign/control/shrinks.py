@@ -49,7 +49,7 @@ class ShrinkQueue:
         self._state.waiting.remove(pending)
         targets = len({each.job.target for each in waiting})
         # Beside other runs, a shrink has at most half of the labs, so it costs the search half of its time.
-        worker.shrink_weight = 0.5 if worker.pool is not None and labs_in_use(self._session.workers) else 1.0
+        worker.shrink_weight = 0.5 if worker.pool is not None and self._has_parallel_labs() else 1.0
         budget_s = host_shrink.budget_s(pending.job, totals, self._session.plan, self._left_s(worker), targets)
         if skipped := host_shrink.reason_to_skip(pending.job, totals, self._session.plan, budget_s):
             self._state.count_host_shrink(pending.job, skipped)
@@ -59,6 +59,12 @@ class ShrinkQueue:
         )
         worker.limit_s = budget_s
         return pending
+
+    def _has_parallel_labs(self) -> bool:
+        """Returns True if other labs are in use, or were until just now. Runs often end at the same moment."""
+        runs = self._state.totals.runs
+        has_overlapped = bool(runs) and runs[-1].runs_before < len(runs) - 1
+        return has_overlapped or labs_in_use(self._session.workers) > 0
 
     def _left_s(self, worker: Worker) -> float:
         """Returns how long the worker's next shrink could go on. No one failure gets more seconds than the share."""

@@ -207,6 +207,19 @@ def test_a_shrink_beside_other_runs_costs_half_of_its_time(
             assert worker.shared.shrinking_s == pytest.approx(spent_s + 20, abs=5)
 
 
+def test_a_shrink_also_costs_half_if_the_parallel_runs_have_just_ended(tmp_path: Path) -> None:
+    plan = from_document({"hosts": {"ensembles": ["lab:3"], "jobs": 2}, "targets": TARGETS})
+    controller = Controller(tmp_path, plan, SessionClock(480), lambda _: None)
+    with contextlib.closing(controller.state):
+        fail(controller.state, "first", "lost-write")
+        runs = controller.state.totals.runs
+        runs.append(runs[0]._replace(runs_before=0))  # it began before the first run was counted
+        worker = controller._session.workers[0]
+        worker.shared.shrinking_s = 60
+        assert controller._shrinks.take(worker, controller._shrinks.due(worker))
+        assert worker.limit_s == 120
+
+
 @pytest.mark.parametrize(("spent_s", "budgets"), [(20, ["100s"]), (120, [])])
 def test_the_simulator_shrinks_for_a_quarter_of_the_campaign(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spent_s: float, budgets: list[str]
