@@ -125,6 +125,7 @@ def test_a_probe_is_complete_if_its_fault_had_an_effect_and_the_server_was_resta
 
 
 @pytest.mark.parametrize(("ensemble", "has_power_cuts"), [("lab:3", True), ("vms:3", False)])
+@pytest.mark.needs_plugins
 def test_the_sweep_has_power_cuts_only_on_hosts_whose_runs_have_them(ensemble: str, has_power_cuts: bool) -> None:
     """A probe that no run can inject would stay untried, and keep the sweep going until half time."""
     plan = from_document({"hosts": {"ensembles": [ensemble]}, "targets": [{"system": "etcd", "speedup": 1}]})
