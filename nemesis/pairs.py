@@ -174,7 +174,7 @@ def _aims(roles: Iterable[str]) -> list[Aim]:
 
 
 FIRST_AIMS, SECOND_AIMS = _aims(FIRST_ROLES), _aims(SECOND_ROLES)
-"""The rows and the columns of the grid of pairs."""
+"""The choices for the first and for the second fault of a pair."""
 _GRID = itertools.starmap(FaultPair, itertools.product(FIRST_AIMS, (DURING, AFTER), SECOND_AIMS))
 PAIRS = {pair.name: pair for pair in _GRID if _is_meaningful(pair)}
 """Every pair by its name."""
