@@ -8,6 +8,7 @@ The nemesis keeps waiting while a deadline is running in any group:
 
 - A healthy majority has not converged, or a leader without a quorum has not stepped down.
 - A server is booting, or has yet to rejoin after a restart or a data fault.
+- A server has exited because of a disk fault that is over, so the injector is about to start it again.
 - A majority with a leader has acknowledged no write although clients have tried, or no recent write in a recovery
   phase.
 - A membership change is undecided. It gets the failover deadline, counted from the last step.
@@ -70,6 +71,7 @@ from onethrone.checker.facts.intervals import FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.guarantees import availability, service_recovery
 from onethrone.checker.guarantees.details.recovery_phases import RECOVERY_PHASES, has_recovered
+from onethrone.checker.guarantees.no_crash import LATE_DISK_ERROR_NS
 from onethrone.checker.history import Op
 from onethrone.checker.live.live_table import LiveTable
 from onethrone.checker.live.recovery_conditions import (
@@ -579,11 +581,24 @@ def _boots(table: Table, ignored: Hosts) -> list[Intervals]:
         return []
     hosts = [host for host in table.hosts("booting", LAST) if table.group is None or host in table.run.voters]
     times = [boot.counted for host in hosts if host not in ignored for boot in boots(table, host)]
+    times += [_down_after_disk_fault(table, host) for host in table.hosts("stopped", LAST) if host not in ignored]
     for host in set(table.hosts("recovering", LAST)) - ignored:
         repairs = Intervals((op.time, op.time + 1) for op in table.by_host("repaired")[host])
         free = table.when("recovering", of=host).may - table.when(*EFFECTS).may - repairs
         times.append(Intervals(free.overlapping(LAST, FOREVER)) - table.when("outsider", of=host).may)
     return [boot for boot in times if LAST in boot]
+
+
+def _down_after_disk_fault(table: Table, host: str) -> Intervals:
+    """Returns the time for which a stopped server has been due to start, if its disk fault made it exit and is over.
+
+    Such a server is often still `stopped` well after the injector has started it, until it logs its first line.
+    """
+    stopped_at, _ = table.when("stopped", of=host).may.spans[-1]
+    broken = table.when("broken", of=host).may
+    if not broken.touches(stopped_at - LATE_DISK_ERROR_NS, stopped_at + 1):
+        return Intervals()
+    return Intervals([(stopped_at, FOREVER)]) - broken - table.when("down", "outsider", of=host).may
 
 
 @derived

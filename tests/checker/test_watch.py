@@ -170,6 +170,25 @@ def test_a_server_that_boots_is_waited_for_until_it_follows_or_is_late() -> None
     assert ending(builder, 2.0) == (CONVERGED, about(7.5 + STABLE_S))
 
 
+@pytest.mark.parametrize("exit_s", [1.5, 2.1], ids=["during the fault", "just after it"])
+def test_a_server_that_exited_with_its_disk_is_waited_for_before_it_logs_its_start(exit_s: float) -> None:
+    builder = led(bounds={"boot_s": 6.0})
+    builder.fault("f1", "disk-failing", [{"disk": ["n1"]}], begin=1.0, end=2.0)
+    builder.stopped("n1", at=exit_s)
+    assert ending(builder, 2.0) == (DEADLINE_PASSED, pytest.approx(2.0 + 8, abs=0.2))
+    builder.started("n1", at=5.0)
+    builder.follow("n1", "n3", 1, at=5.5)
+    assert ending(builder, 2.0) == (CONVERGED, about(5.5 + STABLE_S))
+
+
+@pytest.mark.parametrize("healed_s", [None, 2.0], ids=["still failing", "long healed"])
+def test_a_server_that_nothing_is_about_to_start_is_not_waited_for(healed_s: float | None) -> None:
+    builder = led(bounds={"boot_s": 6.0})
+    builder.fault("f1", "disk-failing", [{"disk": ["n1"]}], begin=1.0, end=healed_s)
+    builder.stopped("n1", at=9.0)
+    assert ending(builder, 10.0) == (CONVERGED, about(10.0))
+
+
 @pytest.mark.parametrize(("write_s", "ends_s"), [(3.1, 3.05 + STABLE_S), (4.0, 4.01), (9.0, 3.05 + 2.5)])
 def test_clients_get_time_for_a_write_under_the_new_leader(write_s: float, ends_s: float) -> None:
     builder = isolated_leader()
