@@ -599,8 +599,9 @@ def make_leader(script: ScenarioScript, server: str) -> None:
 
     This leaves a bare majority in which only that server has the latest writes, without knowing that they committed.
     """
+    voters = script.context.servers // 2  # together with `server`, they are a quorum, also in a cluster of four
     # Prefer a crash: isolated servers would raise their terms, and then disrupt one election after another.
-    behind = script.start(CRASH + PARTITION, several(script.minority, f"follower except {server}"), "split")
+    behind = script.start(CRASH + PARTITION, several(voters, f"follower except {server}"), "split")
     slow = _slow_links(script, _trip(script))
     load = script.maybe(LOAD, "leader", writers=1)
     script.sleep(0.5)

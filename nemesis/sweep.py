@@ -16,7 +16,7 @@ The rules:
     could repair the damage that it is looking for.
 4.  No step reads. The workload asks each server for the latest acknowledged write whenever that server is elected or
     restarts (`harness.workloads.registers`), and the probe waits for the cluster to converge after both.
-5.  With `max_down`, the failover only takes out the leader. A step is left out if the run lacks its fault types.
+5.  With `max_down`, the failover only takes out the leader. A role whose hosts the run cannot restart has no probes.
 
 Example: a probe for three servers that can only be killed. The fault is s1, and s4 is the restart.
 
@@ -176,12 +176,13 @@ class SweepRules(GeneratorRules):
 
         The hosts that this takes out stay out during the restart, so the cluster needs that server again afterward.
         """
-        if not script.context.primary and script.available(CRASH + PARTITION):
+        if script.minority and not script.context.primary:
             scenarios.make_leader(script, affected)
             return
-        self.take_out(script, LEADER, "leader")
+        # The stand-ins go first. Once the leader is down, "follower" could mean that server too.
         if stand_ins := _stand_ins(script.context, probe.role, affected):
             self.take_out(script, COORDINATORS if probe.role == COORDINATORS else FOLLOWER, stand_ins)
+        self.take_out(script, LEADER, "leader")
         script.sleep(DETECTED / 2)
 
     def take_out(self, script: ScenarioScript, role: str, targets: str) -> str:
@@ -189,8 +190,9 @@ class SweepRules(GeneratorRules):
         return self._start(script, CRASH + PARTITION, role, targets)
 
     def restart(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
-        """Restarts the affected server, if the run has a fault type for that."""
-        restart = self._start(script, scenarios.hard_crash(script), probe.role, affected)
+        """Restarts the affected server. Raises Impossible if the run has no fault type for that."""
+        if not (restart := self._start(script, scenarios.hard_crash(script), probe.role, affected)):
+            raise Impossible(CRASH)
         script.sleep(scenarios.BRIEF)
         script.stop(restart)
 
@@ -270,4 +272,4 @@ def _stand_ins(context: Context, role: str, affected: str) -> str:
         return ""
     if role == COORDINATORS:
         return several((context.primary.apart - 1) // 2, f"voter except {affected}")
-    return several(context.servers - 2, f"follower except leader and {affected}")
+    return several(context.servers - 2, f"follower except {affected}")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from onethrone.nemesis import generator, targets
 from onethrone.nemesis.faults import FAULT_TYPES, DefaultUse, default_fault_types
-from onethrone.nemesis.script import SUPPORTING, Context, Primary, ScenarioScript
+from onethrone.nemesis.script import CRASH, SUPPORTING, Context, Primary, ScenarioScript
 from onethrone.nemesis.sweep import probe_named, sweep_options
 from onethrone.nemesis.targets import ClusterView
 from tests.support.nemesis_checks import check_probes
@@ -19,19 +19,25 @@ PRIMARY = VOTERS._replace(primary=Primary(coordinators=3), detect_s=20.0)
 SERVERS, COORDINATORS = ("n1", "n2", "n3"), ("d1", "d2", "d3")
 
 
-def hosts_hit(name: str, context: Context, view: ClusterView) -> list[set[str]]:
-    """The hosts that each crash or partition of a probe hits, if the leader in `view` keeps leading."""
+def hosts_hit(name: str, context: Context, view: ClusterView, seed: int = 1) -> list[set[str]]:
+    """The hosts that each crash or partition of a probe hits, if the leader in `view` leads until it crashes."""
     aimed: dict[str, tuple[str, ...]] = {}
     hit = []
     for fault in generator.scenario_named(name).generate(ScenarioScript(random.Random(1), context)):
         now = replace(view, aimed=aimed)
-        aimed[fault.id] = targets.pick(fault.targets, now, random.Random(1)).hosts
+        aimed[fault.id] = targets.pick(fault.targets, now, random.Random(seed)).hosts
+        if fault.type in CRASH and view.leader in aimed[fault.id]:
+            view = replace(view, leader=None)
         if FAULT_TYPES[fault.type].effect in ("down", "drops"):
             hit.append(set(aimed[fault.id]))
     return hit
 
 
-@pytest.mark.parametrize("context", [VOTERS, VOTERS._replace(servers=5), PRIMARY], ids=["three", "five", "primary"])
+@pytest.mark.parametrize(
+    "context",
+    [*(VOTERS._replace(servers=count) for count in (2, 3, 5)), PRIMARY],
+    ids=["two", "three", "five", "primary"],
+)
 def test_each_probe_heals_then_forces_a_failover_and_then_restarts_the_affected_server(context: Context) -> None:
     check_probes(context)
 
@@ -50,21 +56,26 @@ def test_the_sweep_never_makes_a_server_necessary_after_destroying_its_data() ->
     assert set(sweep_options(Context(3, ["wipe", "stop"])).weights) == {"stop-leader-probe", "stop-follower-probe"}
 
 
-def test_among_voters_every_other_server_is_out_at_some_point_of_the_failover() -> None:
-    affected, behind, rest, restarted = hosts_hit("kill-follower-probe", VOTERS, ClusterView(SERVERS, leader="n1"))
+@pytest.mark.parametrize("count", [3, 4, 5])
+def test_among_voters_the_failover_leaves_a_bare_quorum_in_which_the_others_are_behind(count: int) -> None:
+    servers = tuple(f"n{number + 1}" for number in range(count))
+    context, view = VOTERS._replace(servers=count), ClusterView(servers, leader="n1")
+    affected, behind, rest, restarted = hosts_hit("kill-follower-probe", context, view)
     assert restarted == affected
-    assert behind | rest == set(SERVERS) - affected
+    assert behind | rest == set(servers) - affected
+    assert len(affected | behind) == count // 2 + 1
 
 
 def test_only_the_affected_replica_is_left_to_be_promoted() -> None:
     view = ClusterView(SERVERS, leader="n1", services=COORDINATORS, coordinators=COORDINATORS)
-    affected, primary, stand_in, restarted = hosts_hit("kill-follower-probe", PRIMARY, view)
-    assert restarted == affected == set(SERVERS) - primary - stand_in
+    for seed in range(10):
+        affected, *others, restarted = hosts_hit("kill-follower-probe", PRIMARY, view, seed)
+        assert restarted == affected == set(SERVERS).difference(*others)
 
 
 def test_the_affected_coordinator_is_needed_for_the_quorum_of_the_failover() -> None:
     view = ClusterView(SERVERS, leader="n1", services=COORDINATORS, coordinators=COORDINATORS)
-    affected, primary, stand_in, restarted = hosts_hit("kill-coordinators-probe", PRIMARY, view)
+    affected, stand_in, primary, restarted = hosts_hit("kill-coordinators-probe", PRIMARY, view)
     assert primary == {"n1"}
     assert restarted == affected
     assert len(stand_in) == 1
@@ -79,9 +90,12 @@ def test_a_primary_is_first_partitioned_together_with_a_replica() -> None:
 
 def test_a_probe_stays_within_max_down_and_the_chosen_fault_types() -> None:
     assert "kill-follower-probe" in sweep_options(Context(3, ["kill"], max_down=1)).weights
-    for fault_type in ("partition", "pause"):
-        schedule = generator.generate(1, Context(3, [fault_type]), chosen=[f"{fault_type}-leader-probe"])
-        assert {fault.type for fault in schedule.faults} == {fault_type}
+    schedule = generator.generate(1, Context(3, ["pause", "stop"]), chosen=["pause-leader-probe"])
+    assert {fault.type for fault in schedule.faults} == {"pause", "stop"}
+
+
+def test_there_is_no_sweep_if_no_server_can_be_restarted() -> None:
+    assert not sweep_options(Context(3, ["partition", "pause"])).weights
 
 
 @pytest.mark.parametrize("name", ["kill-probe", "kil-leader-probe", "kill-deaf-leader-probe", "kill-same-probe"])

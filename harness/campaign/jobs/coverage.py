@@ -223,12 +223,13 @@ class Coverage(msgspec.Struct):
 
 
 def _is_complete_probe(faults: list[InjectedFault]) -> bool:
-    """Returns True if a probe's single fault took effect, and the run went on to hit the affected server again.
+    """Returns True if a probe's single fault took effect, and the run went on to restart the affected server.
 
     A run that fails or is out of time skips its remaining faults, so a probe can end after any of its steps.
     """
-    single, *later = faults
-    return single.counts and any(step.counts and set(step.targets) <= set(single.targets) for step in later[-1:])
+    single, last = faults[0], faults[-1]
+    is_restart = last is not single and last.counts and bool(last.takes_down)
+    return single.counts and is_restart and set(last.targets) <= set(single.targets)
 
 
 def read_history(path: Path) -> Coverage:

@@ -109,15 +109,23 @@ def test_a_resumed_campaign_goes_on_with_the_probes_that_are_left(tmp_path: Path
 
 
 @pytest.mark.parametrize(
-    ("hosts", "had_no_effect", "reached"), [("n2 n3 n1 n2", False, 1), ("n2 n3", False, 0), ("n2 n3 n1 n2", True, 0)]
+    ("hosts", "effect", "had_no_effect", "reached"),
+    [
+        ("n2 n3 n1 n2", "down", False, 1),
+        ("n2 n3", "down", False, 0),
+        ("n2", "down", False, 0),
+        ("n2 n2", "paused", False, 0),
+        ("n2 n3 n1 n2", "down", True, 0),
+    ],
 )
 def test_a_probe_is_complete_if_its_fault_had_an_effect_and_the_server_was_restarted(
-    hosts: str, had_no_effect: bool, reached: int
+    hosts: str, effect: str, had_no_effect: bool, reached: int
 ) -> None:
     faults = [
         InjectedFault(f"f{number}", "kill", number, "verified", targets=[host], scenario="kill-follower-probe.1")
         for number, host in enumerate(hosts.split())
     ]
+    faults[-1].effects = [{effect: faults[-1].targets}]
     faults[0].had_no_effect = had_no_effect
     covered = Coverage()
     covered.record_faults(faults)
