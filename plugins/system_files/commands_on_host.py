@@ -137,6 +137,12 @@ class ForkedDriver:
         return self.returncode
 
 
+def _script_argv(command: str) -> list[str]:
+    """Returns the script and its arguments if a command only runs a Python script, and else an empty list."""
+    match = _PYTHON_COMMAND.fullmatch(command)
+    return match[1].split() if match else []
+
+
 def _pipe(reader: contextlib.ExitStack, writer: contextlib.ExitStack) -> tuple[IO[bytes], IO[bytes]]:
     """Returns the two ends of a new, unbuffered pipe. `reader` and `writer` will close them."""
     read_end, write_end = os.pipe()
@@ -172,7 +178,8 @@ class Commands:
         self.folder_of_container = os.path.join(os.path.realpath(self.folder), "") if self.container else ""
         """The prefix that a file's real path must have for us to read it for a container. Empty without a container."""
         self.credentials = self._credentials()
-        self._fork_server: socket.socket | None = None
+        self._fork_servers: dict[str, socket.socket] = {}
+        """By the script that each of them runs."""
 
     def _credentials(self) -> dict[str, Any]:
         """Returns the `Popen` arguments that switch to the configured user.
@@ -283,19 +290,19 @@ class Commands:
         options.setdefault("stdin", subprocess.DEVNULL)
         return subprocess.Popen(argv, cwd=self.folder, env=environment, umask=0o022, **self.credentials, **options)
 
-    def start_fork_server(self) -> None:
-        """Starts the fork server, if a driver is a Python script that runs outside a container."""
+    def start_fork_servers(self) -> None:
+        """Starts a fork server for each Python script that runs as a driver outside a container."""
+        if self.container:
+            return
         clients = self.config.get("clients") or {}
         drivers = [self.config["poll"] if self.config.get("poll_driver") else "", clients.get("command", "")]
-        if self.container or not any(map(_PYTHON_COMMAND.fullmatch, drivers)):
-            return
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         argv = ["python3", "-u", os.path.join(self.base, FORKS_PROGRAM)]
-        # Without Python, or after an error in the fork server, the driver's ordinary start will say what is wrong.
-        with theirs, contextlib.suppress(OSError):
-            silent = dict.fromkeys(("stdout", "stderr"), subprocess.DEVNULL)
-            self.spawn(argv, stdin=theirs, start_new_session=True, **silent)
-        self._fork_server = ours
+        for script in {words[0] for words in map(_script_argv, drivers) if words}:
+            self._fork_servers[script], theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+            # Without Python, or after an error in the fork server, the driver's ordinary start will say what is wrong.
+            with theirs, contextlib.suppress(OSError):
+                silent = dict.fromkeys(("stdout", "stderr"), subprocess.DEVNULL)
+                self.spawn(argv, stdin=theirs, start_new_session=True, **silent)
 
     def start_client(
         self, command: str, variables: dict[str, str], merges_stderr: bool = False
@@ -304,11 +311,12 @@ class Commands:
 
         It gets the extra `variables`. `merges_stderr` sends its stderr to its stdout.
         """
-        if (server := self._fork_server) and (match := _PYTHON_COMMAND.fullmatch(command)):
+        argv = _script_argv(command)
+        if argv and (server := self._fork_servers.get(argv[0])):
             try:
-                return ForkedDriver(server, match[1].split(), variables, merges_stderr)
+                return ForkedDriver(server, argv, variables, merges_stderr)
             except OSError:
-                self._fork_server = None
+                self._fork_servers.pop(argv[0], None)
         exports = "".join(f"export {name}={shlex.quote(value)}; " for name, value in variables.items())
         stderr = subprocess.STDOUT if merges_stderr else subprocess.PIPE
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": stderr, "bufsize": 0}
@@ -677,7 +685,7 @@ def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[byt
         # This must come first, or the server's first lines would be attributed to its previous process.
         log_event(started=os.getpid(), held=held)
     mark_as_helper()
-    commands.start_fork_server()
+    commands.start_fork_servers()
     if config.get("clients"):
         commands.fork_clients()
     mark_as_helper(False)

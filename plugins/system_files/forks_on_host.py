@@ -13,11 +13,13 @@ descriptors: the driver's stdin, stdout and stderr, and a pipe that gets the dri
 The rules:
 
 1.  Only a command like `python3 client.py serve` is forked: no shell syntax, no variables, no options except -u.
-2.  Drivers must share nothing, or one could read the answer to another's request. So only the standard library and
-    installed packages are imported in advance, and never the user's own modules. If an import starts a thread, opens a
-    file or fails, the fork server exits, and the caller starts its drivers as ordinary commands.
-3.  Only the imports at the very top of a script count, because its other statements may prepare for later imports.
-4.  The fork server kills its drivers and exits at SIGTERM, and when nobody has the other end of its socket.
+2.  A fork must behave like an ordinary process. Any module may pick a client id, read the driver's variables or edit
+    `sys.path` when it is imported. So only the standard library and `SHAREABLE` are imported in advance, and only up
+    to the script's first other import or statement, which may prepare for the later ones.
+3.  Each script has its own fork server, so that it never gets the imports of another script.
+4.  If an import fails, starts a thread or opens a file, or if the script's folder has its own version of a loaded
+    module, the fork server exits. The caller then starts that script as an ordinary command.
+5.  The fork server kills its drivers and exits at SIGTERM, and when nobody has the other end of its socket.
 """
 
 from __future__ import annotations
@@ -36,6 +38,8 @@ import types
 
 REQUEST_BYTES_MAX = 64 << 10
 DESCRIPTORS = 4
+SHAREABLE = ("onethrone", "pika", "psycopg", "psycopg2", "psycopg_pool", "pymongo", "redis", "yaml")
+"""The packages that our own drivers use. Add one only if its import creates no state that belongs to one driver."""
 
 
 class ForkServer:
@@ -46,9 +50,7 @@ class ForkServer:
         self._exits, self._exit_signal = os.pipe2(os.O_NONBLOCK)
         self._status_pipes: dict[int, int] = {}
         """By the pid of each running driver."""
-        self._scripts: dict[str, types.CodeType] = {}
-        self._seen: set[str] = set()
-        """The files whose imports we have made."""
+        self._code: types.CodeType | None = None
 
     def serve(self) -> types.CodeType:
         """Serves requests, and returns only in a fork, with the code to run. Raises SystemExit when it is done."""
@@ -63,7 +65,7 @@ class ForkServer:
             if not text:
                 sys.exit()
             request = json.loads(text)
-            code = self._load(request["argv"][0])
+            self._code = self._code or _load(request["argv"][0])
             *streams, status_pipe = descriptors
             pid = os.fork()
             if pid == 0:
@@ -71,7 +73,7 @@ class ForkServer:
                 self._become_driver(streams)
                 sys.argv = request["argv"]
                 os.environ.update(request["variables"])
-                return code
+                return self._code
             self._status_pipes[pid] = status_pipe
             with contextlib.suppress(OSError):  # the driver has done it already, and may have exited
                 os.setpgid(pid, pid)  # before anybody knows the pid, and may kill that group
@@ -115,37 +117,32 @@ class ForkServer:
             setattr(sys, name, new)
             setattr(sys, f"__{name}__", new)
 
-    def _load(self, script: str) -> types.CodeType:
-        """Returns a script's code, and puts its folder first on `sys.path`. The first time, imports its libraries."""
-        path = os.path.abspath(script)
-        sys.path[0] = os.path.dirname(os.path.realpath(path))
-        if path not in self._scripts:
-            before = _resources()
-            self._import_libraries_of(path)
-            if _resources() != before:
-                sys.exit(1)
-            with open(path, "rb") as file:
-                self._scripts[path] = compile(file.read(), path, "exec", dont_inherit=True)
-            gc.freeze()  # or a collection in a fork would copy all of its memory
-        return self._scripts[path]
 
-    def _import_libraries_of(self, path: str) -> None:
-        """Imports the libraries that a file imports at its top, directly or through the user's other modules."""
-        self._seen.add(path)
-        for module, names in _leading_imports(path):
-            own_file = _users_file(module.partition(".")[0])
-            if own_file is None:
-                __import__(module, fromlist=names)
-            elif own_file.endswith(".py") and own_file not in self._seen:
-                self._import_libraries_of(own_file)
+def _load(script: str) -> types.CodeType:
+    """Imports a script's shareable libraries, and returns its code. Raises SystemExit if it must not be forked."""
+    path = os.path.abspath(script)
+    folder = sys.path[0] = os.path.dirname(os.path.realpath(path))
+    with open(path, "rb") as file:
+        source = file.read()
+    before = _resources()
+    for module, names in _leading_imports(source, path):
+        package = module.partition(".")[0]
+        if package not in SHAREABLE and not _is_standard(package):
+            break
+        __import__(module, fromlist=names)
+    loaded = {name.partition(".")[0] for name in sys.modules} - {"__main__"}
+    if _resources() != before or any(_has_module([folder], name) for name in loaded):
+        sys.exit(1)
+    code = compile(source, path, "exec", dont_inherit=True)
+    gc.freeze()  # or a collection in a fork would copy all of its memory
+    return code
 
 
-def _leading_imports(path: str) -> list[tuple[str, list[str]]]:
-    """Returns the module and the names of each absolute import that comes before a file's first other statement."""
+def _leading_imports(source: bytes, path: str) -> list[tuple[str, list[str]]]:
+    """Returns the module and the names of each absolute import that comes before a script's first other statement."""
     import _ast  # `ast` would add nothing that we need, and its import takes as long as several forks
 
-    with open(path, "rb") as file:
-        tree = compile(file.read(), path, "exec", _ast.PyCF_ONLY_AST, dont_inherit=True)
+    tree = compile(source, path, "exec", _ast.PyCF_ONLY_AST, dont_inherit=True)
     assert isinstance(tree, _ast.Module)
     imports: list[tuple[str, list[str]]] = []
     for statement in tree.body:
@@ -158,18 +155,16 @@ def _leading_imports(path: str) -> list[tuple[str, list[str]]]:
     return imports
 
 
-def _users_file(package: str) -> str | None:
-    """Returns None if a top-level module is ours, Python's or installed by a package manager, and else its file."""
-    if package in sys.modules or package == "onethrone":
-        return None
-    for folder in sys.path:
-        if spec := importlib.machinery.PathFinder.find_spec(package, [folder]):
-            is_standard = folder.startswith(os.path.dirname(os.__file__))
-            is_installed = any(name.endswith((".dist-info", ".egg-info")) for name in os.listdir(folder))
-            if folder != sys.path[0] and (is_standard or is_installed):
-                return None
-            return spec.origin or folder
-    return None  # it is built in, or its import will fail
+def _is_standard(package: str) -> bool:
+    """Returns True if a top-level module is in the standard library. Python 3.9 has no `sys.stdlib_module_names`."""
+    library = os.path.dirname(os.__file__)
+    return package in sys.builtin_module_names or _has_module([library, f"{library}/lib-dynload"], package)
+
+
+def _has_module(folders: list[str], name: str) -> bool:
+    """Returns True if one of these folders has that top-level module. A subfolder without code does not count."""
+    spec = importlib.machinery.PathFinder.find_spec(name, folders)
+    return spec is not None and spec.origin is not None
 
 
 def _resources() -> tuple[list[str], list[str]]:

@@ -1,4 +1,4 @@
-"""Drivers that are Python scripts are forks of one interpreter, unless they would share more than their libraries."""
+"""Drivers that are Python scripts are forks of one interpreter, and share only libraries that we have tested."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import signal
 import socket
 import sys
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 
@@ -22,8 +23,8 @@ DRIVER = """
 import os
 import sys
 import time
+from redis import IMPORTER
 import own
-from library import IMPORTER
 
 for stream in (sys.stdout, sys.stderr):
     stream.reconfigure(encoding="utf-8")  # this fails if Python takes the pipe for a file in which it can seek
@@ -44,11 +45,12 @@ MODULE = "import os\nIMPORTER = os.getpid()\n"
 
 @contextlib.contextmanager
 def serving(
-    library: str = MODULE, command: str = "python3 driver.py"
+    library: str = MODULE, command: str = "python3 driver.py", more_files: dict[str, str] | None = None
 ) -> Iterator[tuple[Server, Callable[[], ListClient]]]:
-    """Runs a server whose poll and clients are DRIVER. `library` is the code of an installed package."""
+    """Runs a server whose poll and clients are DRIVER. `library` is the code of the installed `redis`."""
     address, clients = f"{network()}.1", CommandClients(PORT, driver=True)
-    files = {"driver.py": DRIVER, "own.py": MODULE, "site/library.py": library, "site/library-1.dist-info/RECORD": ""}
+    files = {"driver.py": DRIVER, "own.py": MODULE, "site/redis.py": library, "site/redis-1.dist-info/RECORD": ""}
+    files |= more_files or {}
 
     def listens() -> bool:
         with socket.socket() as probe:
@@ -107,14 +109,37 @@ def test_a_library_is_imported_once_but_the_users_own_module_by_each_driver() ->
         {"library": MODULE + "import socket\nSHARED = socket.socket()\n"},
         {"library": MODULE + "import _thread, time\n_thread.start_new_thread(time.sleep, (100,))\n"},
         {"command": "OPTION=1 python3 driver.py"},
+        {"more_files": {"redis.py": MODULE}},
+        {"more_files": {"json.py": ""}},
     ],
-    ids=["a connection", "a thread", "shell syntax"],
+    ids=["a connection", "a thread", "shell syntax", "the user's copy of a library", "a module named like one of ours"],
 )
-def test_a_driver_that_cannot_be_forked_safely_is_an_ordinary_process(change: dict[str, str]) -> None:
+def test_a_driver_that_cannot_be_forked_safely_is_an_ordinary_process(change: dict[str, Any]) -> None:
     with serving(**change) as (server, session):
         driver, library, _ = session().read_all(60)
         assert library == driver
         assert polled(server)[3:] == ["with", "arguments"]
+
+
+def test_an_untested_library_is_imported_by_each_driver() -> None:
+    """At import, it may pick a client id, or read the driver's own variables."""
+    files = {"driver.py": DRIVER.replace("redis", "untested"), "site/untested.py": MODULE}
+    with serving(more_files=files) as (_, session):
+        driver, library, _ = session().read_all(60)
+        assert library == driver
+
+
+def test_a_driver_gets_the_patched_library_that_its_own_module_puts_first() -> None:
+    """The poll is another script, which uses the installed copy."""
+    files = {
+        "client.py": DRIVER.replace("from redis", "import bootstrap\nfrom redis"),
+        "bootstrap.py": "import sys\nsys.path.insert(0, 'patched')\n",
+        "patched/redis.py": "IMPORTER = 0\n",
+    }
+    with serving(command="python3 client.py", more_files=files) as (server, session):
+        assert polled(server)[2] != "0"
+        _, library, _ = session().read_all(60)
+        assert library == 0
 
 
 def test_a_forked_driver_that_exits_says_why() -> None:
