@@ -20,7 +20,7 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import host_shrink, journal, retention
-from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp
+from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp, GroupKey
 from onethrone.harness.campaign.analysis.failure_order import is_known_bug
 from onethrone.harness.campaign.analysis.related_groups import companions
 from onethrone.harness.campaign.analysis.reruns import shown_verdict
@@ -274,7 +274,7 @@ class CampaignState:
         self.counted = True
         self._log_outcome(job, outcome)
         failure = None if job.canary else outcome.failure
-        if failure and (group := self.totals.groups.get(failure.signature)):
+        if failure and (group := self.totals.groups.get(GroupKey.of(failure))):
             if group.first_job == job.id:
                 self.follow_up(group)
             elif failure.folder and host_shrink.wants_other_run(group, job, self.plan):

@@ -1,5 +1,6 @@
 """Groups a campaign's failed runs by their signatures, and describes the replays and shrinks of a group.
 
+A run that looks like a known bug never shares a group with a run that does not, or it would hide a new failure.
 Groups are numbered in the order of their first runs, so "g1" keeps its name while the campaign goes on.
 `related_groups` decides which groups are the same failure.
 """
@@ -12,6 +13,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.analysis.failure_order import is_known_bug
 from onethrone.harness.campaign.analysis.run_list import CampaignRun
 from onethrone.harness.campaign.jobs.coverage import add_counts
 from onethrone.harness.campaign.jobs.outcome import Failure, Signature
@@ -21,6 +23,18 @@ from onethrone.harness.results.shrink_file import ShrunkCase
 GROUPS_MAX = 200
 """Maximum number of distinct failures."""
 FOLDERS_MAX = 10
+
+
+class GroupKey(NamedTuple):
+    """What all failed runs of a group have in common."""
+
+    signature: Signature
+    is_known_bug: bool
+
+    @classmethod
+    def of(cls, failure: Failure) -> GroupKey:
+        """Returns the key of the group that a failed run belongs to."""
+        return cls(failure.signature, is_known_bug(failure))
 
 
 class Occurrences(msgspec.Struct):
@@ -36,7 +50,7 @@ class Occurrences(msgspec.Struct):
 
 
 class FailureGroup(msgspec.Struct):
-    """The failed runs that have the same signature."""
+    """The failed runs that have the same `GroupKey`."""
 
     id: str
     failure: Failure
@@ -114,27 +128,28 @@ class ReproducedRun(NamedTuple):
 
 def groups_of(
     runs: Iterable[CampaignRun], follow_ups: Mapping[str, dict[str, dict[str, Any]]], removed: Collection[str]
-) -> dict[Signature, FailureGroup]:
-    """Groups the failed runs by their signatures, and numbers the groups in the order of their first runs.
+) -> dict[GroupKey, FailureGroup]:
+    """Groups the failed runs by their keys, and numbers the groups in the order of their first runs.
 
-    Once there are `GROUPS_MAX` groups, runs with a new signature are left out.
+    Once there are `GROUPS_MAX` groups, runs with a new key are left out.
 
     Args:
         follow_ups: The results of each group's replay and shrink, by the group's id.
         removed: The ids of the runs whose folders were deleted.
     """
-    groups: dict[Signature, FailureGroup] = {}
+    groups: dict[GroupKey, FailureGroup] = {}
     for job, outcome, at, *_ in runs:
         if (failure := outcome.failure) is None:
             continue
-        if failure.signature not in groups:
+        key = GroupKey.of(failure)
+        if key not in groups:
             if len(groups) == GROUPS_MAX:
                 continue
             name = f"g{len(groups) + 1}"
             group = FailureGroup(name, failure, job.target, job.servers, job.fault_set, at, worker=job.worker)
             group.follow_ups, group.first_job = follow_ups.get(name, {}), job.id
-            groups[failure.signature] = group
-        group = groups[failure.signature]
+            groups[key] = group
+        group = groups[key]
         group.runs += 1
         if failure.folder and job.id not in removed and len(group.folders) < FOLDERS_MAX:
             group.folders.append(failure.folder)

@@ -4,7 +4,7 @@
 2.  The predecessor is the latest earlier campaign that has ended, can be read, and has a passed or failed run of one of
     the same systems. It is only read, never written to.
 3.  A failure is identified by two codes: its most frequent first violation, and its worst impact. It is new unless both
-    occurred in the predecessor. Expected failures do not count.
+    occurred in the predecessor. Expected failures do not count, and a known bug counts only for another known bug.
 4.  An earlier failure is gone if neither code occurred now, although its cause was tried again often enough (`retest`).
     Otherwise it was only not seen. It is neither if a code occurred as a warning, or still awaits its confirmation.
 """
@@ -139,13 +139,13 @@ def changes(campaign: SavedCampaign) -> Changes | None:
     shared, result = [system for system in now if system in before], Changes(earlier, [], [], [], [])
     for system in shared:
         (old_targets, old), (targets, current) = before[system], now[system]
-        old_codes, current_codes = ({impact.code for each in side for impact in each.impact} for side in (old, current))
+        unrecognized = [failure for failure in old if not failure.familiarity.is_known_bug]
         for failure in current:
-            if _identifying_codes(failure) <= old_codes:
+            if _identifying_codes(failure) <= _codes(old if failure.familiarity.is_known_bug else unrecognized):
                 result.still_there.append(failure)
             else:
                 result.new.append(failure)
-        current_codes |= codes_without_failure(campaign, targets)
+        current_codes = _codes(current) | codes_without_failure(campaign, targets)
         for failure in (failure for failure in old if not _identifying_codes(failure) & current_codes):
             tested = retest(
                 cause_of(earlier.folder, failure.groups, failure.worst),
@@ -197,6 +197,11 @@ def _by_system(
         targets, _ = systems.setdefault(key, ([], [each for each in failures if target.name in each.targets]))
         targets.append(target)
     return systems
+
+
+def _codes(failures: list[SystemFailure]) -> set[str]:
+    """Returns the codes of all violations that these failures had."""
+    return {impact.code for failure in failures for impact in failure.impact}
 
 
 def _identifying_codes(failure: SystemFailure) -> set[str]:

@@ -29,6 +29,7 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis.failure_groups import (
     FailureGroup,
     FollowUp,
+    GroupKey,
     ReproducedRun,
     add_reproduced,
     groups_of,
@@ -37,7 +38,7 @@ from onethrone.harness.campaign.analysis.reruns import DiscardedRuns, RepeatedRu
 from onethrone.harness.campaign.analysis.run_list import CampaignRun, RunList
 from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN, Coverage
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations
-from onethrone.harness.campaign.jobs.outcome import JobOutcome, Signature
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job, Measure, UnixTime, job_of
 from onethrone.harness.campaign.planning.swarm import Swarm
 from onethrone.harness.campaign.planning.sweep import SweepProgress
@@ -341,7 +342,7 @@ class Totals(JournalState):
     # ---- what the runs found ---------------------------------------------------------------------------------------
 
     @cached_property
-    def groups(self) -> dict[Signature, FailureGroup]:
+    def groups(self) -> dict[GroupKey, FailureGroup]:
         """The groups of failed runs, in the order of their first failures."""
         groups = groups_of([run for run in self.runs if not run.job.canary], self.follow_ups, self.removed)
         for run in self.reproduced.values():

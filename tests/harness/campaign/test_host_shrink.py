@@ -131,6 +131,14 @@ def test_a_known_bug_is_shrunk_after_a_new_failure(state: CampaignState) -> None
     assert min(state.waiting, key=lambda each: host_shrink.urgency(each.job, state.totals)).job.group == "g3"
 
 
+def test_a_new_failure_is_shrunk_although_a_known_bug_with_the_same_code_was(state: CampaignState) -> None:
+    fail(state, "first", "lost-write", known="durability")
+    finish(state)
+    job = fail(state, "first", "lost-write")
+    assert job is not None
+    assert host_shrink.reason_to_skip(job, state.totals, state.plan, 1000) is None
+
+
 def test_a_failure_that_did_not_come_back_gets_the_next_run_that_has_it_until_its_time_is_spent(
     state: CampaignState,
 ) -> None:

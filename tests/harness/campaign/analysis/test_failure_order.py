@@ -66,6 +66,20 @@ def test_a_failure_is_known_only_if_its_worst_violation_is(tmp_path: Path, guara
     assert results.read(campaign(tmp_path, 1, *runs)).verdict.failures[0].id == first
 
 
+def test_a_new_failure_is_apart_from_a_known_bug_with_the_same_code(tmp_path: Path) -> None:
+    old = known("durability", "pysyncobj", "lost-write")
+    campaign(tmp_path, 1, old)
+    folder = campaign(tmp_path, 2, old, run_of_target("pysyncobj", "lost-write"), old)
+    failures = results.read(folder).verdict.failures
+    assert [(each.id, each.runs, each.is_still_failing) for each in failures] == [("g2", 1, False), ("g1", 2, True)]
+
+
+def test_a_known_bug_is_not_new_because_the_last_campaign_did_not_recognize_it(tmp_path: Path) -> None:
+    campaign(tmp_path, 1, run_of_target("pysyncobj", "lost-write"))
+    (failure,) = results.read(campaign(tmp_path, 2, known("durability", "pysyncobj", "lost-write"))).verdict.failures
+    assert failure.is_still_failing
+
+
 @pytest.mark.slow
 def test_a_failed_run_records_whether_it_looks_like_a_known_bug(tmp_path: Path) -> None:
     histories = [
