@@ -66,6 +66,15 @@ class SignatureEvidence(NamedTuple):
         """Returns a server's state transitions, oldest first."""
         return self.timeline.transitions.get(host, [])
 
+    def has_restarted(self, host: str, since: int, until: int) -> bool:
+        """Returns True if a server stopped or started between these times."""
+        return not all(state.is_report for state in self.timeline.between(host, since, until))
+
+    def disk_faults(self, host: str, until: int, *types: str) -> list[InjectedFault]:
+        """Returns the faults of these types that began on a host's disk by this time."""
+        earlier = self.faults_during(0, until)
+        return [fault for fault in earlier if fault.type in types and host in fault.affected("disk")]
+
     def lost_write_times(self, violation: ViolationRecord) -> list[int]:
         """Returns when the writes of a `lost-write` violation were acknowledged. Empty for any other violation.
 
@@ -251,11 +260,18 @@ def logs_out_of_order(run: SignatureEvidence) -> bool:
 
 
 def partial_record_hides_writes(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if writes were lost after a server's disk was full, and that server found a partial log record."""
-    acknowledged_at = run.lost_write_times(violation)
-    hosts = {host for one in run.verdict.reported_errors if _PARTIAL_RECORD in one.signature for host in one.hosts}
-    earlier = run.faults_during(0, min(acknowledged_at)) if acknowledged_at else []
-    return any(fault.type == "disk-full" and not hosts.isdisjoint(fault.affected("disk")) for fault in earlier)
+    """Returns True if a server found a partial log record after its disk was full, then led, and writes were lost."""
+    acknowledged = run.lost_write_times(violation)
+    if not acknowledged:
+        return False
+    for leadership in run.timeline.leaderships:
+        if not min(acknowledged) - SLACK_NS <= leadership.since <= violation.time:
+            continue
+        errors = run.timeline.logged_at(leadership.host, _PARTIAL_RECORD)
+        for full_disk in run.disk_faults(leadership.host, min(acknowledged), "disk-full"):
+            if any(full_disk.since <= logged <= leadership.since + SLACK_NS for logged in errors):
+                return True
+    return False
 
 
 # ---- NATS ------------------------------------------------------------------------------------------------------------
@@ -315,14 +331,17 @@ def stays_disabled_after_full_disk(violation: ViolationRecord, run: SignatureEvi
 
 
 def _stays_out_since(words: str, violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if the servers that follow no leader have logged this error, and have not restarted since."""
-    error = next((one for one in run.verdict.reported_errors if words in one.signature), None)
-    if error is None or violation.code != "not-following" or not set(violation.servers) <= set(error.hosts):
-        return False
-    if error.time is None or error.time > violation.time:
-        return False
-    states = [state for host in violation.servers for state in run.timeline.between(host, error.time, violation.time)]
-    return all(state.is_report for state in states)
+    """Returns True if each server that follows no leader logged this error after a disk fault, and kept running."""
+
+    def stays_out(host: str) -> bool:
+        return any(
+            run.disk_faults(host, logged + SLACK_NS, "disk-full", "disk-failing")
+            and not run.has_restarted(host, logged, violation.time)
+            for logged in run.timeline.logged_at(host, words)
+            if logged <= violation.time
+        )
+
+    return violation.code == "not-following" and bool(violation.servers) and all(map(stays_out, violation.servers))
 
 
 # ---- pysyncobj -------------------------------------------------------------------------------------------------------
@@ -410,7 +429,7 @@ def leads_after_stuck_handover(violation: ViolationRecord, run: SignatureEvidenc
             if old.host != new.host or old.since >= new.since or not _had_stuck_handover(old, run):
                 continue
             # The flag that refuses the writes is only in memory.
-            if all(state.is_report for state in run.timeline.between(new.host, old.since, new.since)):
+            if not run.has_restarted(new.host, old.since, new.since):
                 return True
     return False
 
@@ -432,8 +451,7 @@ def full_disk_leaves_gap(violation: ViolationRecord, run: SignatureEvidence) -> 
     """Returns True if a server whose disk was once full cannot start, because its log file has a gap."""
     if violation.code != "cannot-start" or not any(words in violation.message for words in _GAP_IN_LOG):
         return False
-    earlier = run.faults_during(0, violation.time)
-    return any(fault.type == "disk-full" and violation.servers[0] in fault.affected("disk") for fault in earlier)
+    return bool(run.disk_faults(violation.servers[0], violation.time, "disk-full"))
 
 
 def stays_in_failure_mode(violation: ViolationRecord, run: SignatureEvidence) -> bool:
@@ -445,7 +463,14 @@ def stays_in_failure_mode(violation: ViolationRecord, run: SignatureEvidence) ->
 
 
 def refuses_writes_after_failed_sync(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if clients kept getting the error for a bad disk, after a fault had made syncs fail."""
-    if violation.guarantee != "availability" or "MISCONF" not in violation.message:
+    """Returns True if clients kept getting the error for a bad disk, after a fault had failed the primary's syncs."""
+    if violation.guarantee != "availability" or "MISCONF" not in violation.message or violation.since is None:
         return False
-    return any(fault.type == "disk-failing" for fault in run.faults_during(0, violation.time))
+    for primary in run.timeline.leaderships:
+        if primary.since > violation.time or run.timeline.until(primary) < violation.since:
+            continue
+        for fault in run.disk_faults(primary.host, violation.since + SLACK_NS, "disk-failing"):
+            # The error is only in memory, so a restart clears it.
+            if not run.has_restarted(primary.host, run.timeline.until(fault), violation.time):
+                return True
+    return False

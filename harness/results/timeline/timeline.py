@@ -306,6 +306,8 @@ class Timeline:
         self.window_ns = window_ns
         self._acknowledged: dict[int, int] = {}
         """The time of each acknowledged write, by the index of its op.  A timeline with a window keeps none."""
+        self._errors: dict[tuple[str, str], list[int]] = {}
+        """When each error was logged, by its host and signature.  A timeline with a window keeps none."""
 
     @classmethod
     def of(cls, ops: Iterable[Op], group: str | None = None) -> Timeline:
@@ -411,6 +413,11 @@ class Timeline:
         """Returns True if a write of a built-in workload was acknowledged between these times."""
         return any(since <= time <= until for time in self._acknowledged.values())
 
+    def logged_at(self, host: str, words: str) -> list[int]:
+        """Returns the times at which a host logged an error whose signature contains these words."""
+        own = (times for (logger, signature), times in self._errors.items() if logger == host and words in signature)
+        return sorted(time for times in own for time in times)
+
     def feed(self, op: Op) -> list[Event]:
         """Applies the next op, with its untyped value from the history file, and returns the events that it caused."""
         self.now = max(self.now, op.time)
@@ -513,6 +520,8 @@ class Timeline:
         """Applies an op from a host, and returns the events that it caused."""
         if "version" in fields and op.f in ("started", "state") and len(self.logged_versions) < VERSIONS_MAX:
             self.logged_versions |= {_version(fields)} - {""}
+        if op.f == "complaint" and self.window_ns is None:
+            self._errors.setdefault((host, str(fields.get("signature"))), []).append(op.time)
         if op.f == "members":
             self.membership_history.membership.on_members(host, typed(fields, Members))
         transition = transition_of(op)

@@ -28,6 +28,7 @@ from tests.checker.history_builder import SETTINGS, HistoryBuilder
 from tests.support.paths import RECORDED
 
 SECOND_NS = 10**9
+FAILURE_MODE = "entering failure mode due to I/O error"
 Change = Callable[[SignatureEvidence], None]
 
 
@@ -272,6 +273,7 @@ def test_nats_stays_out_only_on_the_server_that_disabled_jetstream_and_until_it_
 ) -> None:
     builder = HistoryBuilder(3, system="nats", settings=SETTINGS | {"version": "2.12.4"})
     builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "disk-full", [{"disk": ["n1"]}], begin=2, end=5)
     line = "JetStream out of resources, will be DISABLED"
     builder.add("n1", "info", "complaint", {"signature": line, "line": line}, at=3)
     run = written(builder, tmp_path)
@@ -281,13 +283,86 @@ def test_nats_stays_out_only_on_the_server_that_disabled_jetstream_and_until_it_
     assert (title_of(run) is not None) == is_known
 
 
-@pytest.mark.parametrize(("line", "is_known"), [("entering failure mode due to I/O error", True), ("|ERR|x", False)])
-def test_ovsdb_stays_out_only_after_entering_failure_mode(line: str, is_known: bool, tmp_path: Path) -> None:
+def log_error(builder: HistoryBuilder, host: str, line: str, at_s: float) -> None:
+    builder.add(host, "info", "complaint", {"signature": line, "line": line}, at=at_s)
+
+
+@pytest.mark.parametrize(
+    ("fault_type", "host", "line", "logged_s", "is_known"),
+    [
+        ("disk-full", "n1", FAILURE_MODE, 12, True),
+        ("disk-failing", "n1", FAILURE_MODE, 12, True),
+        ("disk-full", "n1", "|ERR|x", 12, False),
+        ("disk-slow", "n1", FAILURE_MODE, 12, False),
+        ("disk-full", "n2", FAILURE_MODE, 12, False),
+        ("disk-full", "n1", FAILURE_MODE, 5, False),
+        ("disk-full", "n1", FAILURE_MODE, 95, False),
+    ],
+)
+def test_ovsdb_stays_out_only_after_its_own_disk_made_it_enter_failure_mode(
+    fault_type: str, host: str, line: str, logged_s: float, is_known: bool, tmp_path: Path
+) -> None:
     builder = HistoryBuilder(3, system="ovsdb")
     builder.elect("n3", epoch=1, at=0.5)
-    builder.add("n1", "info", "complaint", {"signature": line, "line": line}, at=3)
+    log_error(builder, "n2", line, 3)
+    builder.fault("f1", fault_type, [{"disk": [host]}], begin=10, end=15)
+    log_error(builder, "n1", line, logged_s)
     run = written(builder, tmp_path)
     add(run, "convergence", "not-following", ["n1"], 80)
+    assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(
+    ("logged_s", "leader", "elected_s", "is_known"),
+    [
+        (12, "n1", 30, True),
+        (5, "n1", 30, False),
+        (35, "n1", 30, False),
+        (12, "n2", 30, False),
+        (12, "n1", 16, False),
+        (12, "n1", 60, False),
+    ],
+    ids=["known", "error before the fault", "error after the election", "never led", "led too early", "led too late"],
+)
+def test_a_partial_record_loses_writes_only_if_its_server_then_leads(
+    logged_s: float, leader: str, elected_s: float, is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3, system="zookeeper")
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "disk-full", [{"disk": ["n1"]}], begin=10, end=15)
+    log_error(builder, "n1", "Util: Last transaction was partial.", logged_s)
+    builder.create(1, at=20)
+    builder.elect(leader, epoch=2, at=elected_s)
+    run = written(builder, tmp_path)
+    add(run, "durability", "lost-write", ["n1", "n2", "n3"], 50)
+    violations("lost-write", ops=[op.index for op in builder.ops])(run)
+    assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(
+    ("host", "failed_s", "restarts", "is_known"),
+    [
+        ("n3", 10, False, True),
+        ("sentinel1", 10, False, False),
+        ("n1", 10, False, False),
+        ("n3", 30, False, False),
+        ("n3", 10, True, False),
+    ],
+    ids=["known", "on a Sentinel", "on a replica", "after the outage began", "restarted since"],
+)
+def test_redis_refuses_writes_only_after_the_primarys_own_sync_failed(
+    host: str, failed_s: float, restarts: bool, is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3, system="redis-sentinel")
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "disk-failing", [{"disk": ["n3"]}], begin=failed_s, end=failed_s + 5)
+    builder.end(at=60)
+    run = written(builder, tmp_path)
+    fault("f1", effects=[{"disk": [host]}])(run)
+    add(run, "availability", "not-serving", ["n1", "n2", "n3"], 50, since=20 * SECOND_NS)
+    violations("not-serving", message="clients got 'MISCONF' (232 times)")(run)
+    if restarts:
+        restart("n3", 17)(run)
     assert (title_of(run) is not None) == is_known
 
 
