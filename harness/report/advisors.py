@@ -55,6 +55,10 @@ class Advisor:
         """Returns the known bug that the run resembles, or None."""
         return None
 
+    def known_violations(self, verdict: Verdict, timeline: Timeline) -> dict[str, str]:
+        """Maps each guarantee whose worst violation looks like a known bug to the title of that bug."""
+        return {}
+
     def release_with_fix(self, verdict: Verdict, timeline: Timeline) -> str | None:
         """Returns the first release after `timeline.version` that fixes what the run found, or None."""
         return None

@@ -30,6 +30,7 @@ from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.explanation import explain_violation
 from onethrone.harness.report.formatting import as_dict, visible
 from onethrone.harness.report.wording import NextStep, ReleaseOption, narrative_of, wordings_of
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import resolve
 from onethrone.harness.results.rerun import confirm_command, rerun_command
 from onethrone.harness.results.shrink_file import EXPLANATION_NAMES
@@ -53,6 +54,22 @@ def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
     if verdict.subjects:  # those are bugs of clusters
         return None
     return next(filter(None, (advisor.known_finding(verdict, timeline) for advisor in advisors_for(verdict))), None)
+
+
+def known_violations(run: Path, verdict: Verdict) -> dict[str, str]:
+    """Maps each violated guarantee that looks like a known bug to the bug's title, the worst violation first.
+
+    It reads the history in the folder `run` only if there is something to recognize. An error only prints a warning.
+    """
+    known: dict[str, str] = {}
+    if not verdict.violations or verdict.subjects:
+        return known
+    with warn_on_error(f"{run}: cannot compare the failure with known bugs"):
+        if advisors := advisors_for(verdict):
+            timeline = Timeline.of(read(run))
+            for advisor in advisors:
+                known |= advisor.known_violations(verdict, timeline)
+    return known
 
 
 def where_to_run(path: Path) -> str:

@@ -24,6 +24,10 @@ class KnownBugAdvisor(Advisor):
         # A system may have several bugs, and the fix for this one need not end the worst violation.
         return known._replace(other_guarantee=violation.guarantee)
 
+    def known_violations(self, verdict: Verdict, timeline: Timeline) -> dict[str, str]:
+        """Maps each guarantee whose worst violation has the signature of a known bug to the title of that bug."""
+        return {violation.guarantee: bug.title for bug, violation in findings.explained(verdict, timeline)}
+
     def release_with_fix(self, verdict: Verdict, timeline: Timeline) -> str | None:
         """Returns the release with the fix, unless the bug is in another program than the one that the run varies."""
         match = findings.match(verdict, timeline)

@@ -13,7 +13,7 @@ Another plug-in adds bugs for its own runs by offering a tuple of `KnownBug` und
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -111,21 +111,33 @@ def match(verdict: Verdict, timeline: Timeline) -> KnownBugMatch | None:
 
     A run that did not fail can also match a bug that shows only in logged errors.
     """
-    of_system = [finding for finding in known_bugs(verdict.plugins) if finding.was_tested(verdict, timeline)]
-    possible = [finding for finding in of_system if finding.affects(finding.version_in(timeline))]
-    run = SignatureEvidence(verdict, timeline)
+    if first := next(explained(verdict, timeline), None):
+        return KnownBugMatch(*first)
+    if verdict.valid is False:
+        return None  # naming a bug that explains no violation would make the failure look known
+    run, possible = SignatureEvidence(verdict, timeline), _possible_bugs(verdict, timeline)
+    return next(
+        (KnownBugMatch(finding, None) for finding in possible if finding.in_errors and finding.in_errors(run)), None
+    )
+
+
+def explained(verdict: Verdict, timeline: Timeline) -> Iterator[tuple[KnownBug, ViolationRecord]]:
+    """Yields each guarantee's worst violation that a known bug explains, together with that bug, the worst first."""
+    run, possible = SignatureEvidence(verdict, timeline), _possible_bugs(verdict, timeline)
     worst_by_guarantee: dict[str, ViolationRecord] = {}
     for violation in verdict.worst_first:
         worst_by_guarantee.setdefault(violation.guarantee, violation)
     for violation in worst_by_guarantee.values():
         for finding in possible:
             if finding.explains and finding.explains(violation, run):
-                return KnownBugMatch(finding, violation)
-    if verdict.valid is False:
-        return None  # naming a bug that explains no violation would make the failure look known
-    return next(
-        (KnownBugMatch(finding, None) for finding in possible if finding.in_errors and finding.in_errors(run)), None
-    )
+                yield finding, violation
+                break
+
+
+def _possible_bugs(verdict: Verdict, timeline: Timeline) -> list[KnownBug]:
+    """Returns the known bugs that the run's system may have in the release that was tested."""
+    of_system = [finding for finding in known_bugs(verdict.plugins) if finding.was_tested(verdict, timeline)]
+    return [finding for finding in of_system if finding.affects(finding.version_in(timeline))]
 
 
 def _numbers(version: str) -> tuple[int, ...]:

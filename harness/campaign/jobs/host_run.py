@@ -50,7 +50,6 @@ from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
-from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.series import pool
 from onethrone.harness.runs.series.child import exit_reason
@@ -225,6 +224,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
 
     The coverage is added only if `has_coverage` is True. No error here changes the verdict.
     """
+    from onethrone.harness.report.next_steps import known_violations
     from onethrone.harness.report.outputs.page import report_run, system_and_version
     from onethrone.harness.report.server_logs import baseline
 
@@ -240,8 +240,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
     if outcome.failure:
-        with warn_on_error(f"{run}: cannot compare the failure with known bugs"):
-            outcome.failure.known_guarantee = _known_guarantee(run, verdict)
+        outcome.failure.known_guarantee = next(iter(known_violations(run, verdict)), "")
     if not (run / "results.json").exists():
         with warn_on_error(f"{run}: cannot write results.json"):
             verdict_file.write(verdict, run / "results.json")
@@ -255,16 +254,6 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
     if passed:
         with warn_on_error(f"{run}: cannot compress the run's files"):
             compact(run)
-
-
-def _known_guarantee(run: Path, verdict: Verdict) -> str:
-    """Returns the guarantee whose violation in a failed run looks like a known bug, or "" if there is none."""
-    from onethrone.harness.report.next_steps import known_finding
-
-    finding = known_finding(verdict, Timeline.of(read(run)))
-    if finding is None or not finding.has_violation:
-        return ""
-    return finding.other_guarantee or verdict.worst_first[0].guarantee
 
 
 def _suspect_time_ns(verdict: Verdict, outcome: JobOutcome) -> int | None:

@@ -21,7 +21,8 @@ Such a run takes minutes and does not fail every time, which leads to these rule
 7.  The runs form a `Series`. Spare labs run further tries, and then the next candidates. A search that is resumed in
     the same folder repeats only the runs that were interrupted.
 8.  A kind of election may forbid changes that could turn one bug into another (`shrink_keeps_cause`). The
-    violation of a run's subject always keeps its code and its cause.
+    violation of a run's subject always keeps its code and its cause. A violation that looks like a known bug
+    counts only if the original run's violation of that guarantee looked like the same bug.
 9.  A search for a warning (`harness.runs.series.goals`) treats that warning like a violated guarantee, and ignores
     others.
 
@@ -287,7 +288,7 @@ class HostSearch:
 
     def _describe(self, record: RunRecord, guarantee: str) -> str:
         """Returns the log line for a finished run: its number, its size, and the guarantee's outcome."""
-        schedule, violated = self._schedule_of(record), violated_alike(record, self._codes)
+        schedule, violated = self._schedule_of(record), self._violated_alike(record)
         messages = {
             "violated": goals.describe_outcome(guarantee, is_reproduced=True),
             "held": goals.describe_outcome(guarantee, is_reproduced=False),
@@ -378,9 +379,15 @@ class HostSearch:
             self._schedules[run.schedule] = _parse_schedule(run.schedule, self._folder)
         return self._schedules[run.schedule]
 
+    def _violated_alike(self, run: RunRecord) -> list[str]:
+        """Returns the result of `violated_alike`, without the violations that show a different known bug."""
+        original = self._suspects.known_bugs
+        other_bugs = {} if original is None else dict(run.known_bugs.items() - original.items())
+        return [guarantee for guarantee in violated_alike(run, self._codes) if guarantee not in other_bugs]
+
     def _failing(self, guarantee: str) -> list[RunRecord]:
         """Returns the runs that violated the guarantee (with the original code, if the cause is kept)."""
-        return [run for run in self._runs if guarantee in violated_alike(run, self._codes)]
+        return [run for run in self._runs if guarantee in self._violated_alike(run)]
 
     def _results(self, schedule: Schedule, guarantee: str) -> list[bool]:
         """Returns, for each finished try of the schedule, whether it violated the guarantee.
@@ -388,7 +395,7 @@ class HostSearch:
         A CPU-starved run counts as a try only if it did.
         """
         text = schedule.to_json()
-        runs = [(guarantee in violated_alike(run, self._codes), run) for run in self._runs if run.schedule == text]
+        runs = [(guarantee in self._violated_alike(run), run) for run in self._runs if run.schedule == text]
         return [violated for violated, run in runs if violated or not run.starved]
 
     def _begun(self, schedule: Schedule, guarantee: str) -> int:

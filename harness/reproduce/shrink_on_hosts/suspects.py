@@ -35,6 +35,7 @@ from msgspec.structs import replace
 
 from onethrone.checker import history
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.report.next_steps import known_violations
 from onethrone.harness.reproduce.shrink.passes import replaced
 from onethrone.harness.runs.series import goals
 from onethrone.nemesis import target_lists
@@ -63,6 +64,8 @@ class Suspects(NamedTuple):
     """The faults that were aimed at the affected server. It is empty if the violation affected several."""
     only_there: frozenset[str] = frozenset()
     """Those of `touching` that were aimed at no other server."""
+    known_bugs: dict[str, str] | None = None
+    """The failing run's `RunRecord.known_bugs`, or None if it has no history."""
 
     def reduced(self, schedule: Schedule, ids: Collection[str]) -> Schedule:
         """Returns the schedule with only the faults that have these ids.
@@ -126,6 +129,7 @@ def find_suspects(run: Path, verdict: Verdict, schedule: Schedule, guarantee: st
         goals.codes_of_services(verdict),
         touching,
         frozenset(fault for fault in touching if len(starts[fault].hosts) == 1),
+        known_violations(run, verdict),
     )
 
 

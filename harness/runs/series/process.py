@@ -197,6 +197,7 @@ def main(
 
 def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Ending, Verdict]:
     """Loads the plan from `folder` and runs it. Returns the exit code, the `Ending` for the parent, and the verdict."""
+    from onethrone.harness.report.next_steps import known_violations
     from onethrone.harness.runs import options, run  # the parent needs neither
 
     progress = Progress(quiet=request.quiet, clock_start=request.clock_start)
@@ -219,6 +220,8 @@ def _execute(folder: Path, results: Path, request: _Request) -> tuple[int, Endin
         remedy=known.remedy if known else "",
         interrupted=outcome.interrupted,
         repair=outcome.repair,
+        # A campaign asks the advisors itself, when it makes the run's outcome.
+        known_bugs={} if request.in_campaign else known_violations(outcome.folder.path, outcome.verdict),
     )
     ending = Ending(record, outcome.failure, _is_startup_failure(outcome.error), outcome.interrupted)
     return outcome.exit_code, ending, outcome.verdict

@@ -54,6 +54,8 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """Describes the faults that the run could not undo on the hosts (`RunOutcome.repair`)."""
     causes: tuple[str, ...] = ()
     """The causes of its findings, each as "CODE:CAUSE"."""
+    known_bugs: dict[str, str] = {}
+    """The title of the known bug that each violated guarantee looks like, if any (`harness.report.advisors`)."""
 
     @classmethod
     def of(cls, run: str, verdict: Verdict) -> RunRecord:

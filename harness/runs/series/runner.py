@@ -298,6 +298,8 @@ class Series:
 
     def _record_leftovers(self) -> None:
         """Checks and records the runs that are missing from the journal because their parent was killed."""
+        from onethrone.harness.report.next_steps import known_violations
+
         recorded = {record.run for record in self.records}
         for path in sorted(self.folder.glob(f"{RUNS}/*/*")):
             run, folder = str(path.relative_to(self.folder)), RunFolder(path, self.folder / RUNS)
@@ -306,7 +308,8 @@ class Series:
             with contextlib.suppress(HistoryError, InvalidValue):  # it ended before its history began
                 verdict = recheck(path) if folder.verdict.exists() else write_verdict(folder, Progress(quiet=True))
                 incomplete = any(reason.code in _INCOMPLETE for reason in verdict.inconclusive)
-                self._record(replace(RunRecord.of(run, verdict), interrupted=incomplete))
+                known = known_violations(path, verdict)
+                self._record(replace(RunRecord.of(run, verdict), interrupted=incomplete, known_bugs=known))
 
 
 @contextlib.contextmanager
