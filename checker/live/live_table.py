@@ -7,7 +7,7 @@ In that table, whatever is true now stays true forever.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from onethrone.checker.facts import clients, dns, restarts, writes
@@ -259,10 +259,22 @@ class LiveTable:
         for group in {table, *table.groups.values()}:
             for reports in (("state", "started", "stopped"), ("starved", "recovered")):
                 kept.update(id(last_until(ops, then)) for ops in group.by_host(*reports).values())
-        kept.update(id(last_until(table.by_host("stopped")[host], then)) for host in table.hosts("stopped", then))
+        for host in table.hosts("stopped", then):
+            kept.update(map(id, _reports_of_stop(table, host, then)))
         replaced = ("state", "started", "stopped", "starved", "recovered")
         record.events = [
             op
             for op in record.events
             if op.time > then or id(op) in kept or (op.process != "nemesis" and op.f not in replaced)
         ]
+
+
+def _reports_of_stop(table: Table, host: str, time: int) -> Iterator[Op | None]:
+    """Yields the `stopped` op of a server that is down at `time`, and its last state before that in each group.
+
+    Without such a state, its restart would pass for its first start, which has no head start. A wait would then end
+    long before the checker's deadline, and the next fault could hide a server that never rejoins.
+    """
+    yield last_until(table.by_host("stopped")[host], time)
+    for stopped_at, _ in table.when("stopped", of=host).recorded.overlapping(time, time + 1):
+        yield from (last_until(group.by_host("state")[host], stopped_at) for group in table.groups.values())

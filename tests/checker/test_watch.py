@@ -170,6 +170,17 @@ def test_a_server_that_boots_is_waited_for_until_it_follows_or_is_late() -> None
     assert ending(builder, 2.0) == (CONVERGED, about(7.5 + STABLE_S))
 
 
+def test_a_restarted_server_has_its_head_start_even_if_a_wait_ended_while_it_was_down() -> None:
+    builder = led(bounds={"boot_s": 30.0})
+    builder.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=5.0)
+    builder.stopped("n1", at=1.01)
+    builder.started("n1", at=5.01)
+    builder.state("n1", at=5.1)
+    outcome, ended_s = ending(builder, 5.0)
+    assert ended_s > 5.0 + 30
+    assert ending(builder, 1.0, next_s=5.0) == (outcome, ended_s)
+
+
 @pytest.mark.parametrize("exit_s", [1.5, 2.1], ids=["during the fault", "just after it"])
 def test_a_server_that_exited_with_its_disk_is_waited_for_before_it_logs_its_start(exit_s: float) -> None:
     builder = led(bounds={"boot_s": 6.0})
