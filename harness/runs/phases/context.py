@@ -26,6 +26,9 @@ from onethrone.harness.util.terminal.progress import Progress
 from onethrone.harness.workloads.workers import Workload
 from onethrone.nemesis.scheduler import UndoFailure
 
+INTERRUPTED = "it was interrupted"
+"""Why a run is incomplete after Ctrl-C or a signal."""
+
 
 @dataclass
 class RunContext:
@@ -61,7 +64,7 @@ class RunContext:
     started_activities: list[Activity] = field(default_factory=list)
     resources: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
     """Closed at the very end of the last phase."""
-    incomplete_reason: str | None = "it was interrupted"
+    incomplete_reason: str | None = INTERRUPTED
     """Why the run cannot pass if it ends now. Only a fault phase that ends without errors clears this."""
     stopped_early: EarlyStop | None = None
     """When and why the run skipped its remaining faults, if it did."""

@@ -12,10 +12,12 @@ import msgspec
 
 from onethrone.checker.analysis import recovery
 from onethrone.checker.live.watch import PAST_DEADLINE
+from onethrone.checker.model.schema import OUT_OF_TIME
 from onethrone.harness.runs.error_text import describe_error, summarize_errors
-from onethrone.harness.runs.phases.context import RunContext
+from onethrone.harness.runs.phases.context import INTERRUPTED, RunContext
 from onethrone.harness.runs.phases.network_check import find_network_problems
 from onethrone.harness.systems.logs.log_parsing import by_hosts
+from onethrone.harness.workloads.final_reads import PATIENCE_S
 from onethrone.harness.workloads.workers import Workload
 
 STEP_MIN_S = 5.0
@@ -42,11 +44,21 @@ def finish_run(context: RunContext, workload: Workload | None, why_incomplete: s
         why_incomplete: The error that ended the run early, or None. It is saved in the `end` op, and an incomplete run
             skips the final reads and the network check.
     """
-    deployment = context.deployment
     stop_activities(context)
     if workload:
-        stop_clients(context, workload, with_final_reads=not why_incomplete)
+        try:
+            stop_clients(context, workload, with_final_reads=not why_incomplete)
+        except KeyboardInterrupt:
+            # The final reads can take a minute. Without an `end` op, a deadline that was missed could not be proved.
+            _shut_down(context, INTERRUPTED)
+            raise
         why_incomplete = why_incomplete or summarize_errors(workload.errors)
+    _shut_down(context, why_incomplete)
+
+
+def _shut_down(context: RunContext, why_incomplete: str | None) -> None:
+    """Does everything of `finish_run` that comes after the clients have stopped."""
+    deployment = context.deployment
     finish_activities(context, is_complete=not why_incomplete)
     deadline = time.monotonic() + context.plan.time.collect_s
     _stop_servers(context, deadline)
@@ -95,14 +107,21 @@ def _read_final_values(context: RunContext, workload: Workload) -> None:
     processes = context.monitor.processes
     ruined = [host for host in context.deployment.intake.changed_data if processes.all_exited([host])]
     ruined += _unable_to_start(context)
-    # Keep trying long enough to prove that a server missed its deadline for catching up, if `collect_s` allows.
+    for host, problem in workload.final(_final_reads_s(context), ruined).items():
+        context.progress.log(f"the final read from {host} failed: {problem}")
+
+
+def _final_reads_s(context: RunContext) -> float:
+    """Returns for how many seconds to keep asking a server that gives no final read."""
     collect_s = context.plan.time.collect_s
+    if context.stopped_early and context.stopped_early.code != OUT_OF_TIME:
+        # The run has failed, often because a server is stuck. This is still enough to tell lost writes from lag.
+        return min(collect_s, 2 * PATIENCE_S)
+    # Keep trying long enough to prove that a server missed its deadline for catching up, if `collect_s` allows.
     longest_delay_s = max(context.run_op.delays_s.values(), default=0.0)
     deadline_ns = max(recovery.deadline_ns(context.run_op), context.run_op.boot_deadline_ns)  # it may have restarted
     proof_s = PAST_DEADLINE * (deadline_ns / 1e9 + longest_delay_s)
-    timeout_s = min(collect_s, max(collect_s / 2, proof_s))
-    for host, problem in workload.final(timeout_s, ruined).items():
-        context.progress.log(f"the final read from {host} failed: {problem}")
+    return min(collect_s, max(collect_s / 2, proof_s))
 
 
 def _unable_to_start(context: RunContext) -> list[str]:

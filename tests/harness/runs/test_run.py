@@ -146,6 +146,37 @@ def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_checks_
     assert not (tmp_path / "results" / "current").is_symlink()
 
 
+INTERRUPTING_CLIENT = """
+import os, signal, threading, onethrone
+
+class Interrupts(onethrone.Client):
+    def generate(self):
+        return "get", None
+
+    def invoke(self, op):
+        pass
+
+    def final(self):
+        os.kill(os.getpid(), signal.SIGTERM)
+        threading.Event().wait(60)
+"""
+
+
+@pytest.mark.slow
+def test_a_run_that_is_interrupted_during_its_final_reads_closes_its_history_and_keeps_the_logs(tmp_path: Path) -> None:
+    (tmp_path / "client.py").write_text(INTERRUPTING_CLIENT)
+    (tmp_path / "faults.toml").write_text('[[fault]]\ntype = "pause"\ntargets = "follower"\nfor = "0.1s"\n')
+    finished = onethrone(
+        "run", "--hosts", "lab:3", "--workload", f"{tmp_path}/client.py:Interrupts",
+        "--schedule", tmp_path / "faults.toml", "--results", tmp_path / "results",
+    )  # fmt: skip
+    assert finished.returncode == 130, finished.stderr
+    folder = latest_run(tmp_path / "results")
+    last = list(read(folder))[-1]
+    assert (last.f, last.value["complete"]) == ("end", False)
+    assert (folder / "n1" / "server.log").exists()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("moment", ["it has a folder", "it connects"])
 def test_a_run_that_is_interrupted_before_its_history_began_leaves_no_folder(tmp_path: Path, moment: str) -> None:
