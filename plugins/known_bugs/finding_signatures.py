@@ -16,6 +16,7 @@ docs/findings.md describes each bug.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from itertools import pairwise
 from typing import Any, NamedTuple
@@ -40,6 +41,7 @@ _GAP_IN_LOG = ("skips past expected index", "but last log index is")
 _JETSTREAM_DISABLED = "JetStream out of resources, will be DISABLED"
 _FAILURE_MODE = "entering failure mode"
 _PARTIAL_RECORD = "Last transaction was partial"
+_DIGEST_MISMATCH = "digest mismatch"
 _TWO_LEADERS = ("two-leaders", "epoch-reused")
 
 
@@ -261,17 +263,31 @@ def logs_out_of_order(run: SignatureEvidence) -> bool:
 
 def partial_record_hides_writes(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if a server found a partial log record after its disk was full, then led, and writes were lost."""
-    acknowledged = run.lost_write_times(violation)
-    if not acknowledged:
-        return False
+    return any(_faults_that_damaged_a_leader(violation, run, "disk-full", _PARTIAL_RECORD))
+
+
+def failed_sync_leaves_gap(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if writes were lost that a server applied while its syncs failed, and that its log then lacked."""
+    # Any divergence causes a digest mismatch, so the lost writes must be those that the server could not log.
+    return any(
+        max(run.lost_write_times(violation)) <= run.timeline.until(fault)
+        for fault in _faults_that_damaged_a_leader(violation, run, "disk-failing", _DIGEST_MISMATCH)
+    )
+
+
+def _faults_that_damaged_a_leader(
+    violation: ViolationRecord, run: SignatureEvidence, fault_type: str, error: str
+) -> Iterator[InjectedFault]:
+    """Yields each disk fault before a loss of writes whose server logged this error, and then led."""
+    if not (acknowledged := run.lost_write_times(violation)):
+        return
     for leadership in run.timeline.leaderships:
         if not min(acknowledged) - SLACK_NS <= leadership.since <= violation.time:
             continue
-        errors = run.timeline.logged_at(leadership.host, _PARTIAL_RECORD)
-        for full_disk in run.disk_faults(leadership.host, min(acknowledged), "disk-full"):
-            if any(full_disk.since <= logged <= leadership.since + SLACK_NS for logged in errors):
-                return True
-    return False
+        errors = run.timeline.logged_at(leadership.host, error)
+        for fault in run.disk_faults(leadership.host, min(acknowledged), fault_type):
+            if any(fault.since <= logged <= leadership.since + SLACK_NS for logged in errors):
+                yield fault
 
 
 # ---- NATS ------------------------------------------------------------------------------------------------------------

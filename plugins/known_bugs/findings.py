@@ -153,6 +153,7 @@ FINDINGS = (
         not_seen_from="3.9.3",
     ),
     KnownBug("zookeeper", "ZooKeeper loses writes after its disk was full", signatures.partial_record_hides_writes),
+    KnownBug("zookeeper", "ZooKeeper loses writes after a failed sync", signatures.failed_sync_leaves_gap),
     KnownBug(
         "zookeeper", "ZooKeeper forgets its accepted epoch in a power cut", signatures.power_cut_undoes_accepted_epoch
     ),

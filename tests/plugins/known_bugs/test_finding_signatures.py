@@ -339,6 +339,22 @@ def test_a_partial_record_loses_writes_only_if_its_server_then_leads(
     assert (title_of(run) is not None) == is_known
 
 
+@pytest.mark.parametrize(("written_s", "is_known"), [(10.5, True), (16, False)])
+def test_a_digest_mismatch_is_known_only_for_the_writes_made_while_syncs_failed(
+    written_s: float, is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3, system="zookeeper")
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "disk-failing", [{"disk": ["n1"]}], begin=10, end=15)
+    builder.create(1, at=written_s)
+    log_error(builder, "n1", "digest mismatch", 20)
+    builder.elect("n1", epoch=2, at=25)
+    run = written(builder, tmp_path)
+    add(run, "durability", "lost-write", ["n1", "n2", "n3"], 50)
+    violations("lost-write", ops=[op.index for op in builder.ops])(run)
+    assert (title_of(run) is not None) == is_known
+
+
 @pytest.mark.parametrize(
     ("host", "failed_s", "restarts", "is_known"),
     [
