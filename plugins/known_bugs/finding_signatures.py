@@ -16,6 +16,7 @@ docs/findings.md describes each bug.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from itertools import pairwise
@@ -224,8 +225,7 @@ def _servers_with_empty_log(run: SignatureEvidence) -> set[str]:
 
 def waits_for_tcp_retry(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if an election after a long partition was late, but on time when counted from TCP's retry."""
-    is_late = violation.code in ("no-leader", "not-following") and "recovered_s" in violation.numbers
-    if not is_late or violation.since is None:
+    if violation.code not in ("no-leader", "not-following") or violation.since is None:
         return False
     for fault in run.faults:
         healed = run.timeline.until(fault)
@@ -234,9 +234,22 @@ def waits_for_tcp_retry(violation: ViolationRecord, run: SignatureEvidence) -> b
         hosts = [*violation.servers, violation.leader] if violation.leader else violation.servers
         backoff_s = max((_backoff_s(fault, host) for host in hosts), default=0)
         latest_s = healed / 1e9 + backoff_s + violation.numbers.get("deadline_s", 0)
-        if backoff_s > 0 and violation.numbers["recovered_s"] <= latest_s:
+        if backoff_s > 0 and _recovered_s(violation, run) <= latest_s:
             return True
     return False
+
+
+def _recovered_s(violation: ViolationRecord, run: SignatureEvidence) -> float:
+    """Returns when a late election ended, or when the last of the late members followed. Infinite if it never did."""
+    if "recovered_s" in violation.numbers or violation.code != "not-following":
+        return float(violation.numbers.get("recovered_s", math.inf))
+
+    # A run that has failed does not wait any longer, but the members often rejoin during its final reads.
+    def followed_at(host: str) -> float:
+        states = (state for state in run.states(host) if state.time > violation.time)
+        return next((state.time for state in states if state.role == "FOLLOWING"), math.inf)
+
+    return max(map(followed_at, violation.servers), default=math.inf) / 1e9
 
 
 def _backoff_s(fault: InjectedFault, host: str) -> float:
@@ -268,9 +281,9 @@ def partial_record_hides_writes(violation: ViolationRecord, run: SignatureEviden
 
 def failed_sync_leaves_gap(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if writes were lost that a server applied while its syncs failed, and that its log then lacked."""
-    # Any divergence causes a digest mismatch, so the lost writes must be those that the server could not log.
+    # Any divergence causes a digest mismatch, so the first lost write must be one that the server could not log.
     return any(
-        max(run.lost_write_times(violation)) <= run.timeline.until(fault)
+        min(run.lost_write_times(violation)) <= run.timeline.until(fault)
         for fault in _faults_that_damaged_a_leader(violation, run, "disk-failing", _DIGEST_MISMATCH)
     )
 

@@ -24,7 +24,7 @@ from onethrone.harness.results.timeline.membership import RecordedChange
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
-from tests.checker.history_builder import SETTINGS, HistoryBuilder
+from tests.checker.history_builder import SETTINGS, HistoryBuilder, partition
 from tests.support.paths import RECORDED
 
 SECOND_NS = 10**9
@@ -336,6 +336,23 @@ def test_a_partial_record_loses_writes_only_if_its_server_then_leads(
     run = written(builder, tmp_path)
     add(run, "durability", "lost-write", ["n1", "n2", "n3"], 50)
     violations("lost-write", ops=[op.index for op in builder.ops])(run)
+    assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(("follows_s", "is_known"), [(58, True), (90, False), (None, False)])
+def test_a_member_waited_for_tcp_if_it_followed_again_by_the_next_retry(
+    follows_s: float | None, is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3, system="zookeeper")
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "partition", partition("n2", "n1 n3"), begin=5, end=35)
+    builder.ops[-1].value["evidence"] = {"n2": {"silent_ms": {"10.0.0.3:3888": 22_000}}}
+    builder.state("n2", at=6)
+    if follows_s:
+        builder.follow("n2", "n3", 1, at=follows_s)
+    run = written(builder, tmp_path)
+    add(run, "convergence", "not-following", ["n2"], 44)
+    violations("not-following", since=35 * 10**9, numbers={"deadline_s": 9})(run)
     assert (title_of(run) is not None) == is_known
 
 
