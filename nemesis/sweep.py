@@ -59,6 +59,10 @@ PARTIAL_SHAPES = ("deaf", "mute", "link", "split", FROM_STORE, FROM_PEERS)
 EFFECTS = {"drops": 1.0, "disk": 1.0, "down": 0.9, "paused": 0.8}
 OTHER_EFFECTS = 0.5
 """The weight of a fault in the order of probes, by its effect. The others only degrade a server or a link."""
+VARIANT = 0.7
+"""A factor for the weight of a partial partition, and of a fault that every probe injects anyway, such as `kill`.
+
+There are so many of them that a short campaign would otherwise not get to each of the really different faults."""
 PRIMARY_WITH_REPLICA = 2.0
 """The weight of a partition that leaves a primary with one replica. No scenario or pair has that split brain."""
 TAKES_SERVER_OUT = ("down", "paused", "drops")
@@ -152,7 +156,9 @@ class SweepRules(GeneratorRules):
         """Returns a rough guess at how likely the probe is to expose a bug. It only decides which come first."""
         if context.primary and probe.shape == "split":
             return PRIMARY_WITH_REPLICA
-        return ROLES[probe.role] * EFFECTS.get(FAULT_TYPES[probe.fault_type].effect, OTHER_EFFECTS)
+        weight = ROLES[probe.role] * EFFECTS.get(FAULT_TYPES[probe.fault_type].effect, OTHER_EFFECTS)
+        is_variant = probe.shape or probe.fault_type in (CRASH[0], PARTITION[0])
+        return VARIANT * weight if is_variant else weight
 
     def probe_s(self, context: Context) -> float:
         """Returns about how many seconds a probe takes: a few failure detections, and the waits for restarts."""

@@ -88,6 +88,12 @@ def test_a_primary_is_first_partitioned_together_with_a_replica() -> None:
     assert "partition-split-leader-probe" not in sweep_options(PRIMARY._replace(servers=2)).weights
 
 
+def test_different_faults_tend_to_come_before_the_variants_of_one() -> None:
+    weights = sweep_options(VOTERS).weights
+    variants = ("partition-deaf-leader-probe", "refuse-leader-probe", "kill-leader-probe")
+    assert weights["host-kill-follower-probe"] > max(weights[name] for name in variants)
+
+
 def test_a_probe_stays_within_max_down_and_the_chosen_fault_types() -> None:
     assert "kill-follower-probe" in sweep_options(Context(3, ["kill"], max_down=1)).weights
     schedule = generator.generate(1, Context(3, ["pause", "stop"]), chosen=["pause-leader-probe"])
