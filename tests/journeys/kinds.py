@@ -93,6 +93,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "fast": partial(unpack, "fast"),
     "stopped early": partial(unpack, "stopped-early"),
     "scenario, low thresholds": partial(unpack, "scenario"),
+    "probes of the sweep": partial(unpack, "probes"),
     "many groups": partial(unpack, "many-groups"),
     "changed members": partial(unpack, "changed-members"),
     "TOML system": partial(unpack, "toml-system"),

@@ -161,6 +161,13 @@ def scenario() -> None:
     _run("--system pysyncobj@0.3.14 --low-thresholds --seed 1 --time-limit 30", 1, plan)
 
 
+def probes() -> None:
+    """A run like those of a campaign's sweep. ovsdb cannot restart after its disk was full."""
+    names = ["pause-follower-probe", "disk-full-follower-probe", "disk-full-leader-probe"]
+    plan = f"[nemesis]\ncampaign_faults = true\nscenarios = {names}\n"
+    _run("--system ovsdb --set election_ms=200 --seed 1 --time-limit 45", 1, plan)
+
+
 def many_groups() -> None:
     _run("--system nats@2.12.3 --set streams=2 --faults step-down,stop --seed 1", 1)
 
@@ -284,6 +291,7 @@ RECORDINGS = {
         fast,
         stopped_early,
         scenario,
+        probes,
         many_groups,
         changed_members,
         toml_system,
