@@ -36,8 +36,6 @@ Clock faults weigh little, because no lease is safe against them, and the checke
 
 LEASE_LATENCY = (1 / 3, 2 / 3)
 """Delays, in leases. Most holders have a margin of up to a third of a lease, and give up at two thirds."""
-SLOW_STORE_WEIGHT = 8
-"""How much more often a candidate gets `slow-store` than each other latency fault, which also slows its handshakes."""
 
 
 class LeasePairs(PairRules):
@@ -70,7 +68,8 @@ class LeasePairs(PairRules):
         ]
         if aim.role == COORDINATORS:
             return usable
-        return usable + [template for template in usable if template.type in SLOW_STORE] * (SLOW_STORE_WEIGHT - 1)
+        # A `delay` this long also slows a candidate's handshakes, so that it loses its lease before the second fault.
+        return [template for template in usable if template.type in SLOW_STORE] or usable
 
     def second_faults(self, script: ScenarioScript, pair: FaultPair, first: str) -> list[FaultTemplate]:
         usable = super().second_faults(script, pair, first)

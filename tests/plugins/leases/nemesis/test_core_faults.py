@@ -62,6 +62,13 @@ def test_each_possible_pair_is_a_valid_schedule_of_two_faults_in_its_order() -> 
     check_pairs(LEASE)
 
 
+@pytest.mark.parametrize(("latencies", "expected"), [(("delay", "slow-store"), "slow-store"), (("delay",), "delay")])
+def test_a_pair_delays_only_the_replies_to_a_holder_if_it_can(latencies: tuple[str, ...], expected: str) -> None:
+    context = lease_context(ROLES._replace(candidate_fault_types=("partition", *latencies)), 4.0)
+    script, pair = ScenarioScript(random.Random(1), context), PAIRS["latency-leader-with-partition-same"]
+    assert {pair.scenario.generate(script)[0].type for _ in range(30)} == {expected}
+
+
 def test_the_pairs_of_a_lock_test_use_the_roles_and_fault_types_that_it_has() -> None:
     possible = possible_pairs(LEASE)
     assert "clock-coordinators-with-partition-leader" in possible
