@@ -22,9 +22,11 @@ The rules:
 7.  A plug-in's essential scenarios (`Scenario.is_essential`) are favored, because they test the run's main subject.
 8.  A run with scenarios also gets the most urgent pairs of faults (`nemesis.pairs`), which take about half of its time.
     A pair counts as tried as soon as it is planned, unless the run then ends before it gets to that pair.
+9.  Servers that vote have more scenarios than a short campaign has time for, and those find more bugs than pairs do.
+    So while there are more untried ones than a usual run gets, a run gets up to twice as many of them, and no pairs.
 
-Example: of eight scenarios, the second run gets four, and the third run gets the others. The fourth run begins with the
-scenarios that were only tried at the other cluster size.
+Example: of twelve scenarios for voters, the second run gets eight, and the third run gets the others and some pairs.
+The fourth run begins with the scenarios that were only tried at the other cluster size.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ from onethrone.harness.campaign.journal import Job
 from onethrone.nemesis import pairs
 from onethrone.nemesis.member_rounds import MEMBERSHIP_FAULT_TYPES
 from onethrone.nemesis.scenarios import SCENARIOS
+from onethrone.nemesis.script import Among
 
 SCENARIOS_PER_RUN = 4
 PAIRS_PER_SCENARIO = 2
@@ -86,7 +89,11 @@ class Swarm:
         random.Random(f"swarm {job.seed}").shuffle(names)
         names.sort(key=lambda name: (1 + self._attention(name, job)) * _weight(name, has_fast_variant))
         long = [name for name in names if takes_long(name)]
-        return tuple(name for name in names if name not in long[1:])[:SCENARIOS_PER_RUN]
+        names = [name for name in names if name not in long[1:]]
+        untried = [name for name in names if not self._attention(name, job)]
+        if len(untried) > SCENARIOS_PER_RUN and _go_before_pairs(untried):
+            return tuple(untried[: 2 * SCENARIOS_PER_RUN])
+        return tuple(names[:SCENARIOS_PER_RUN])
 
     def choose_pairs(
         self, job: Job, possible: Mapping[str, float], *, has_fast_variant: bool = False
@@ -96,6 +103,8 @@ class Swarm:
         It prefers pairs that were tried least and have a high weight in `possible`. If the target also runs with
         shortened timeouts (`has_fast_variant`), pairs with a latency fault get more weight.
         """
+        if len(job.scenarios) > SCENARIOS_PER_RUN:  # they take up the time of the pairs
+            return ()
         weights = {
             name: weight * (MARGINS if has_fast_variant and pairs.PAIRS[name].tests_margins else 1)
             for name, weight in possible.items()
@@ -133,6 +142,12 @@ class Swarm:
                 self._misses[trial] = 0
             elif trial.scenario in skipped:
                 self._misses[trial] = max(0, self._misses[trial] - 1)
+
+
+def _go_before_pairs(untried: Collection[str]) -> bool:
+    """Returns True if these untried scenarios are for servers that vote, and none of them is essential."""
+    scenarios = [SCENARIOS[name] for name in untried]
+    return any(each.among == Among.VOTERS for each in scenarios) and not any(each.is_essential for each in scenarios)
 
 
 def _weight(name: str, has_fast_variant: bool) -> float:

@@ -18,7 +18,7 @@ from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.outputs import markdown, report, terminal
 from onethrone.harness.campaign.planning.job_plan import LONG_S, plan_of, possible_scenarios
 from onethrone.harness.campaign.planning.plan import from_document, run_lengths_s
-from onethrone.harness.campaign.planning.swarm import SCENARIOS_PER_RUN, Swarm
+from onethrone.harness.campaign.planning.swarm import SCENARIOS_PER_RUN, Swarm, takes_long
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.nemesis.scenarios import SCENARIOS
 from onethrone.nemesis.script import Among
@@ -47,7 +47,7 @@ def test_a_short_campaign_tries_each_scenario_at_both_sizes_even_if_it_is_resume
     possible = {(name, job.servers) for job in jobs[:2] for name in possible_scenarios(state.plan, job)}
     assert {("power-cut-in-sync", 3), ("member-change", 5)} <= possible
     assert {(name, job.servers) for job in jobs for name in job.scenarios} >= possible
-    assert [len(job.scenarios) for job in jobs] == [0, *[SCENARIOS_PER_RUN] * 6] * 3
+    assert [len(job.scenarios) for job in jobs[7:]] == [0, *[SCENARIOS_PER_RUN] * 6] * 2
     assert max(sum(SCENARIOS[name].lasts_long for name in job.scenarios) for job in jobs) == 1
 
 
@@ -124,6 +124,18 @@ def test_a_scenario_for_which_a_run_had_no_time_keeps_its_turn(tried: int, tmp_p
     assert (firsts == {job.scenarios[-1]}) != tried
 
 
+@pytest.mark.parametrize(("among", "has_pairs"), [(Among.VOTERS, [False, True]), (Among.REPLICAS, [True, True])])
+def test_untried_scenarios_go_before_pairs_only_if_the_servers_vote(among: Among, has_pairs: list[bool]) -> None:
+    names = [name for name in OF_THE_CLUSTER if SCENARIOS[name].among == among and not takes_long(name)][:10]
+    swarm, jobs = Swarm(), [make_job(number) for number in range(3)]
+    for job in jobs:
+        job.scenarios = swarm.choose(job, names)
+        job.pairs = swarm.choose_pairs(job, {"crash-leader-then-crash-same": 1.0})
+        swarm.plan(job)
+    assert [bool(job.pairs) for job in jobs[1:]] == has_pairs
+    assert len(jobs[1].scenarios) == (SCENARIOS_PER_RUN if has_pairs[0] else 2 * SCENARIOS_PER_RUN)
+
+
 def test_the_target_with_normal_timeouts_begins_with_the_scenarios_that_race_with_an_event() -> None:
     chosen = Swarm().choose(make_job(1), OF_THE_CLUSTER, has_fast_variant=True)
     assert [SCENARIOS[name].is_race for name in chosen[:3]] == [True] * 3
@@ -164,7 +176,7 @@ def test_the_campaign_report_adds_up_fast_variants_and_says_why_a_scenario_was_n
 @pytest.mark.slow
 def test_parallel_runs_get_different_pairs_and_a_pair_without_time_keeps_its_turn(tmp_path: Path) -> None:
     with session(tmp_path) as state:
-        _, first, second = next_jobs(state, 3)
+        *_, first, second = next_jobs(state, 5)
         assert first.pairs
         assert set(first.pairs).isdisjoint(second.pairs)
         assert set(plan_of(state.plan, first).nemesis.scenarios or ()) > set(first.pairs)
