@@ -186,7 +186,7 @@ def test_a_server_that_exited_with_its_disk_is_waited_for_before_it_logs_its_sta
     builder = led(bounds={"boot_s": 6.0})
     builder.fault("f1", "disk-failing", [{"disk": ["n1"]}], begin=1.0, end=2.0)
     builder.stopped("n1", at=exit_s)
-    assert ending(builder, 2.0) == (DEADLINE_PASSED, pytest.approx(2.0 + 8, abs=0.2))
+    assert ending(builder, 2.0) == (DEADLINE_PASSED, about(max(2.01, exit_s) + 8))
     builder.started("n1", at=5.0)
     builder.follow("n1", "n3", 1, at=5.5)
     assert ending(builder, 2.0) == (CONVERGED, about(5.5 + STABLE_S))
