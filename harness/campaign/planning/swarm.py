@@ -22,7 +22,7 @@ The rules:
 7.  A plug-in's essential scenarios (`Scenario.is_essential`) are favored, because they test the run's main subject.
 8.  A run with scenarios also gets the most urgent pairs of faults (`nemesis.pairs`), which take about half of its time.
     A pair counts as tried as soon as it is planned, unless the run then ends before it gets to that pair.
-9.  Servers that vote have more scenarios than a short campaign has time for, and those find more bugs than pairs do.
+9.  Servers that vote have more scenarios than a short campaign has time for, and each aims at a known type of bug.
     So while there are more untried ones than a usual run gets, a run gets up to twice as many of them, and no pairs.
 
 Example: of twelve scenarios for voters, the second run gets eight, and the third run gets the others and some pairs.
