@@ -489,7 +489,7 @@ def _check_last_boot(table: Table, findings: Findings, host: str) -> None:
                 f"{host} had not started after {seconds(boot.length_ns)} s (boot deadline {deadline_s} s), "
                 f"even with all faults healed, and kept logging {reported_errors.quote(errors)}"
             )
-            ops = [own[-1].index for own in errors.values()]
+            ops = [*(own[-1].index for own in errors.values()), *_last_disk_fault(table, host, wait.until)]
             finding = findings.new(CANNOT_START, message, ops, [host], wait.until)
             finding.gap = wait.record()
             findings.append(finding, ("presence", "exit", "absence"))
@@ -509,9 +509,24 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, op:
     if _attempted(table, str(op.process), "unknown").touches(op.earliest, op.latest):
         return [_reason("uncertain", op, "perhaps because of a fault with unknown effects")]
     numbers = {"signal" if stopped.how == "signal" else "status": stopped.code}
-    finding = findings.new(kind, _describe(op, conclusion), [op.index], [str(op.process)], op.time, **numbers)
+    host = str(op.process)
+    ops = [op.index] if kind is CRASH else [op.index, *_last_disk_fault(table, host, op.time)]
+    finding = findings.new(kind, _describe(op, conclusion), ops, [host], op.time, **numbers)
     findings.append(finding, ("presence", "exit") if kind is CRASH else ("presence", "exit", "absence"))
     return []
+
+
+def _last_disk_fault(table: Table, host: str, time: int) -> list[int]:
+    """Returns the index of the op that began the last fault that broke a host's disk before `time`, or [] if none did.
+
+    A server can run for a long time with a damaged file, and notice only at its next start. So the fault is evidence
+    even if it ended many rounds ago.
+    """
+    disk, broken = Fact("disk", host), table.when("broken", of=host).may
+    faults = [
+        one for one in table.faults if one.since < time and disk in one.effects and one.effects[disk].may & broken
+    ]
+    return [fault.ops[0].index for fault in faults[-1:]]
 
 
 def _describe(op: Op, conclusion: str) -> str:

@@ -177,6 +177,25 @@ def test_a_server_that_cannot_start_comes_with_the_fault_after_which_it_never_se
     assert "cause unknown" in explanation.context
 
 
+@pytest.mark.parametrize(("full_on", "is_listed"), [("n1", True), ("n2", False)])
+def test_a_server_that_cannot_start_comes_with_its_last_disk_fault_however_long_ago(
+    full_on: str, is_listed: bool, tmp_path: Path
+) -> None:
+    history = led()
+    history.fault("f1", "disk-full", [{"disk": [full_on]}], begin=2, end=3, hosts=[full_on])
+    for number in range(2, 22):
+        history.fault(f"f{number}", "pause", [{"paused": ["n2"]}], begin=10 * number, end=10 * number + 1, hosts=["n2"])
+    history.fault("f22", "kill", [{"down": ["n1"]}], begin=223, end=224, hosts=["n1"])
+    history.phase("everyone", at=224.5)
+    for at in range(225, 245):
+        history.add("n1", "info", "started", {}, at=at)
+        history.add("n1", "info", "stopped", {"how": "exit", "code": 1, "last_lines": ["bad journal"]}, at=at + 0.1)
+    history.end(at=250)
+    explanation = told(history.write(tmp_path / "history.jsonl"), "no-crash")
+    named = [line.fault for line in explanation.lines]
+    assert ("f1" in named, "f22" in named) == (is_listed, True)
+
+
 # ---- each sentence is true -------------------------------------------------------------------------------------------
 
 
