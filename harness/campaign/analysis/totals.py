@@ -238,7 +238,7 @@ class JournalState:
         if job.probes:
             self.sweeps[job.target].count(job, covered.probes)
         elif not job.canary:
-            reached = [name for name in job.scenarios if covered.scenarios.get(name, Reach()).reached]
+            reached = [name for name, reach in covered.scenarios.items() if reach.reached]
             skipped = [name for name in job.scenarios if covered.scenarios.get(name) == Reach()]
             skipped += [name for name in job.pairs if name not in covered.pairs]
             self.swarms[job.target].count(job, reached, skipped)

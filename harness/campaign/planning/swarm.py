@@ -16,6 +16,7 @@ The rules:
 3.  Attention in another setup counts less. So each scenario is tried once, and then in the remaining setups.
 4.  A long scenario gets half as many runs, and a run has at most one long scenario.
 5.  A target's first run, and every seventh run after it, uses the full default mix, which has more fault types.
+    The scenarios that it reaches count like those of any other run.
 6.  Shortened timeouts do not make hosts apply faults any faster, so faults then lose most races with an election.
     A target that has a fast variant therefore favors the race scenarios, and runs them before its first full mix.
     It also favors the pairs with a latency fault, since fixed delays hide a missing safety margin in a short timeout.
@@ -125,22 +126,22 @@ class Swarm:
     def plan(self, job: Job) -> None:
         """Records a newly planned run. Its scenarios count as misses until the run shows otherwise."""
         self._planned += 1
-        self._misses.update(_trials(job))
+        self._misses.update(_trials(job, job.scenarios))
         self._pair_attempts.update(name for name in job.pairs if name in pairs.PAIRS)  # a journal may hold anything
 
     def count(self, job: Job, reached: Collection[str], skipped: Collection[str] = ()) -> None:
         """Records a finished run.
 
         Args:
-            reached: The scenarios that hit their target situation.
+            reached: The scenarios that hit their target situation, including those of a full default mix.
             skipped: The scenarios and pairs for which the run had no time.
         """
         self._pair_attempts -= Counter(name for name in job.pairs if name in skipped)
-        for trial in _trials(job):
-            if trial.scenario in reached:
-                self._reached[trial] += 1
-                self._misses[trial] = 0
-            elif trial.scenario in skipped:
+        for trial in _trials(job, reached):
+            self._reached[trial] += 1
+            self._misses[trial] = 0
+        for trial in _trials(job, job.scenarios):
+            if trial.scenario in skipped:
                 self._misses[trial] = max(0, self._misses[trial] - 1)
 
 
@@ -161,6 +162,6 @@ def _weight(name: str, has_fast_variant: bool) -> float:
     return RACE if has_fast_variant and SCENARIOS[name].is_race else 1
 
 
-def _trials(job: Job) -> list[ScenarioTrial]:
-    """Returns each of the job's scenarios, paired with the job's cluster size and thresholds."""
-    return [ScenarioTrial(name, job.servers, job.low_thresholds) for name in job.scenarios]
+def _trials(job: Job, scenarios: Iterable[str]) -> list[ScenarioTrial]:
+    """Returns each of the scenarios, paired with the job's cluster size and thresholds."""
+    return [ScenarioTrial(name, job.servers, job.low_thresholds) for name in scenarios]

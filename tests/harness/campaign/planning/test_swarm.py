@@ -106,7 +106,7 @@ def test_a_scenario_that_is_never_reached_gets_a_small_share_of_a_campaign_and_c
     for job in jobs:
         job.scenarios = swarm.choose(job, OF_THE_CLUSTER)
         swarm.plan(job)
-        swarm.count(job, SCENARIOS.keys() - {"snapshot"})
+        swarm.count(job, set(job.scenarios) - {"snapshot"})
     tries = Counter(name for job in jobs for name in job.scenarios)
     assert 3 < tries["snapshot"] < tries["failover"] / 4
     assert len({frozenset(job.scenarios) for job in jobs}) > 200
@@ -122,6 +122,18 @@ def test_a_scenario_for_which_a_run_had_no_time_keeps_its_turn(tried: int, tmp_p
     jobs = (msgspec.structs.replace(job, seed=seed) for seed in range(20))
     firsts = {state.totals.swarms["etcd"].choose(each, job.scenarios)[0] for each in jobs}
     assert (firsts == {job.scenarios[-1]}) != tried
+
+
+@pytest.mark.needs_plugins
+@pytest.mark.parametrize("reached", [0, 1])
+def test_a_scenario_that_the_full_mix_reached_waits_for_the_others(reached: int, tmp_path: Path) -> None:
+    with session(tmp_path) as state:
+        (job,) = next_jobs(state, 1)
+        assert not job.scenarios
+        state.count(job, JobOutcome("passed", coverage=Coverage(scenarios={"stale-voter": Reach(1, reached)})))
+    jobs = (msgspec.structs.replace(job, seed=seed) for seed in range(20))
+    firsts = {state.totals.swarms["etcd"].choose(each, ["stale-voter", "late-votes"])[0] for each in jobs}
+    assert ("stale-voter" not in firsts) == reached
 
 
 @pytest.mark.parametrize(("among", "has_pairs"), [(Among.VOTERS, [False, True]), (Among.REPLICAS, [True, True])])
