@@ -172,6 +172,7 @@ class Controller:
         self._check_clock()
         self._disk.poll()
         self._machines.poll(self._on_machine_change)
+        self._session.sweep.note(was_sweeping=any(worker.is_sweeping for worker in self._session.workers))
         for worker in self._session.workers:
             if worker.child is not None:
                 self._supervisor.poll(worker)

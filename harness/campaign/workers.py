@@ -92,6 +92,11 @@ class Worker:
         return self.pending is not None and self.pending.job.shrinks_on_hosts
 
     @property
+    def is_sweeping(self) -> bool:
+        """True if the worker's job is a run of the sweep."""
+        return self.pending is not None and bool(self.pending.job.probes)
+
+    @property
     def runs_on_hosts(self) -> bool:
         """True if the worker is executing a test run, as opposed to being idle, checking a run or shrinking."""
         return self.pending is not None and self.pending.job.is_run and not self.is_checking

@@ -11,7 +11,6 @@ from onethrone.harness.campaign.control.supervisor import JobSupervisor
 from onethrone.harness.campaign.jobs.remote import RemoteMachines
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.job_plan import LONG_S
-from onethrone.harness.campaign.planning.sweep import sweep_time
 from onethrone.harness.campaign.planning.time_limits import (
     ABANDON_CHECKS,
     STOP,
@@ -134,7 +133,7 @@ class JobDispatcher:
                     if length.limit_s(left_s, turns, LONG_S) < length.usual_s + LONG_S
                 }
                 sweep_times = {
-                    target: sweep_time(length, self._session.time, turns) for target, length in lengths.items()
+                    target: self._session.sweep.time_for(length, turns) for target, length in lengths.items()
                 }
                 self._supervisor.start(worker, self._state.next_run(worker.name, too_long, hurried, sweep_times))
         elif not self._shrinks.waiting() and all(

@@ -22,7 +22,6 @@ from onethrone.harness.campaign.jobs.remote import RemoteJob
 from onethrone.harness.campaign.journal import SPEC, Job, JobSpec
 from onethrone.harness.campaign.planning import confirmation
 from onethrone.harness.campaign.planning.job_plan import extra_s, plan_of
-from onethrone.harness.campaign.planning.sweep import sweep_time
 from onethrone.harness.campaign.planning.time_limits import (
     STOP,
 )
@@ -60,7 +59,7 @@ class JobProcesses:
             length, more_s = worker.shared.lengths[job.target], extra_s(self._session.plan, job)
             turns = self._session.turns_to_share(worker)
             if job.probes and not job.is_repeat:
-                worker.limit_s = sweep_time(length, self._session.time, turns).limit_s
+                worker.limit_s = self._session.sweep.time_for(length, turns).limit_s
             else:
                 worker.limit_s = length.limit_s(self._session.time.left_s(), turns, more_s)
             spec.is_shortened = worker.limit_s < length.usual_s

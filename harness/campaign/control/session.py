@@ -14,6 +14,7 @@ from onethrone.harness.campaign.planning.plan import (
     CampaignPlan,
     spec_of,
 )
+from onethrone.harness.campaign.planning.sweep import SweepShare
 from onethrone.harness.campaign.planning.time_limits import (
     SessionClock,
 )
@@ -41,6 +42,10 @@ class CampaignSession:
     """Measures jobs and pauses. It stands still while the controller is suspended."""
     stop_reason: str = ""
     """Why no more runs are started. Empty while the session still starts runs."""
+    sweep: SweepShare = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.sweep = SweepShare(self.time)
 
     def halt(self, why: str, details: str = "") -> None:
         """Stops starting new runs, and keeps `why` as the stop reason. Logs `details` instead of `why`, if given."""

@@ -4,11 +4,13 @@ A campaign begins with the sweep, and gives it at most half of its time. Scenari
 
     a fast system    | sweep | sweep | scenarios | scenarios | scenarios ... | scenarios | sweep | scenarios ...
     a slow system    | sweep            | sweep              | scenarios              | scenarios            |
+    with a failure   | sweep, which fails | shrink              | sweep              | scenarios             |
                      start                               half time                                         end
 
 The rules:
 
-1.  While some probe is untried, a run belongs to the sweep if it can end by half time, if necessary by being shorter.
+1.  While some probe is untried, a run belongs to the sweep if it fits into the sweep's share, if necessary by being
+    shorter. Only the time in which a run of the sweep is going on counts against that share.
 2.  After that, the sweep has every fourth run. Damage often depends on the server, the timing or the cluster size, so
     the least tried probes are repeated.
 3.  Among equally tried probes, the order is random, but favors a high weight. The seed of the run decides it.
@@ -33,24 +35,39 @@ from onethrone.nemesis.sweep import SweepOptions
 SHARE_MAX = 1 / 2
 """The fraction of a campaign's time that the sweep may take."""
 REPEAT_EVERY = 4
-"""Once every probe has been tried, or half time has passed, one in this many runs belongs to the sweep."""
+"""Once every probe has been tried, or the share is used up, one in this many runs belongs to the sweep."""
 JITTER = 0.6
 """Each weight is multiplied by a random factor between this value and 1."""
 
 
 class SweepTime(NamedTuple):
-    """The time limit that a run of the sweep would get if it started now, and whether it would end by half time."""
+    """The time limit that a run of the sweep would get if it started now, and whether it fits the share."""
 
     limit_s: float
-    ends_by_half_time: bool
+    fits_share: bool
 
 
-def sweep_time(length: RunLength, clock: SessionClock, turns: int) -> SweepTime:
-    """Returns the time for a run of the sweep. `turns` is the number of runs that share the time that is left."""
-    until_half_time_s = clock.left_s() - (1 - SHARE_MAX) * clock.length_s
-    if length.is_worthwhile(until_half_time_s / turns):
-        return SweepTime(length.limit_s(until_half_time_s, turns), ends_by_half_time=True)
-    return SweepTime(length.limit_s(clock.left_s(), turns), ends_by_half_time=False)
+class SweepShare:
+    """Measures how much of a session the sweep has taken, and gives out the rest of its share."""
+
+    def __init__(self, clock: SessionClock) -> None:
+        self._clock = clock
+        self._used_s = 0.0
+        self._noted_at_s = clock.elapsed_s()
+
+    def note(self, *, was_sweeping: bool) -> None:
+        """Counts the time since the last call against the share, if a run of the sweep was going on."""
+        now_s = self._clock.elapsed_s()
+        if was_sweeping:
+            self._used_s += now_s - self._noted_at_s
+        self._noted_at_s = now_s
+
+    def time_for(self, length: RunLength, turns: int) -> SweepTime:
+        """Returns the time for a run of the sweep. `turns` is the number of runs that share the time that is left."""
+        share_left_s = min(SHARE_MAX * self._clock.length_s - self._used_s, self._clock.left_s())
+        if length.is_worthwhile(share_left_s / turns):
+            return SweepTime(length.limit_s(share_left_s, turns), fits_share=True)
+        return SweepTime(length.limit_s(self._clock.left_s(), turns), fits_share=False)
 
 
 class SweepProgress:
@@ -72,7 +89,7 @@ class SweepProgress:
     def _has_turn(self, options: SweepOptions, time: SweepTime) -> bool:
         if options.has_opening and not self._runs:
             return False
-        if time.ends_by_half_time and not all(self._attempts[name] for name in options.weights):
+        if time.fits_share and not all(self._attempts[name] for name in options.weights):
             return True
         return (self._sweep_runs + 1) * REPEAT_EVERY <= self._runs + 1
 

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.harness.campaign.analysis.totals import PendingJob
+from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.job_plan import plan_of, possible_probes
 from onethrone.harness.campaign.planning.plan import from_document
-from onethrone.harness.campaign.planning.sweep import SweepProgress, SweepTime, sweep_time
+from onethrone.harness.campaign.planning.sweep import SweepProgress, SweepShare, SweepTime
 from onethrone.harness.campaign.planning.time_limits import RunLength, SessionClock
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.results.timeline.timeline import InjectedFault
@@ -22,7 +23,7 @@ from onethrone.nemesis.sweep import SweepOptions
 from tests.support.campaign_folders import make_job
 
 SIX_PROBES = SweepOptions(dict.fromkeys("abcdef", 1.0), probe_s=10.0, has_opening=False)
-EARLY, LATE = SweepTime(20.0, ends_by_half_time=True), SweepTime(20.0, ends_by_half_time=False)
+EARLY, LATE = SweepTime(20.0, fits_share=True), SweepTime(20.0, fits_share=False)
 
 
 def plan_runs(
@@ -45,7 +46,7 @@ def test_the_first_runs_have_each_probe_once_and_later_the_sweep_has_every_fourt
     assert sorted(name for job in jobs[:3] for name in job.probes) == list("abcdef")
 
 
-def test_an_unfinished_sweep_stops_at_half_time() -> None:
+def test_an_unfinished_sweep_stops_when_it_has_had_its_half() -> None:
     assert pattern(plan_runs(SweepProgress(), [EARLY, EARLY, LATE, LATE])) == "SS.."
 
 
@@ -78,22 +79,55 @@ def test_a_probe_that_the_hosts_cannot_inject_does_not_keep_the_sweep_going() ->
     assert pattern(plan_runs(sweep, [EARLY])) == "."
 
 
+class StoppedClock(SessionClock):
+    """A session's clock that moves only when the test sets it."""
+
+    now_s = 0.0
+
+    def elapsed_s(self) -> float:
+        return self.now_s
+
+
 @pytest.mark.parametrize(
-    ("elapsed_s", "limit_s", "ends_by_half_time"), [(0, 0, True), (200, 0, True), (290, 0, False), (200, 120, False)]
+    ("used_s", "limit_s", "fits_share"), [(0, 0, True), (200, 0, True), (290, 0, False), (200, 120, False)]
 )
-def test_a_run_of_the_sweep_is_cut_to_end_by_half_time_unless_the_user_set_its_length(
-    elapsed_s: float, limit_s: float, ends_by_half_time: bool
+def test_a_run_of_the_sweep_is_cut_to_fit_its_half_unless_the_user_set_its_length(
+    used_s: float, limit_s: float, fits_share: bool
 ) -> None:
     plan = from_document({"targets": [{}], "time": {"limit_s": limit_s} if limit_s else {}})
-    length = RunLength(plan, plan.targets[0])
-    given = sweep_time(length, SessionClock(600, time.monotonic() - elapsed_s), turns=1)
-    assert given.ends_by_half_time == ends_by_half_time
-    assert (elapsed_s + given.limit_s + length.overhead_s <= 300) == ends_by_half_time
+    length, clock = RunLength(plan, plan.targets[0]), StoppedClock(600)
+    share = SweepShare(clock)
+    clock.now_s = used_s
+    share.note(was_sweeping=True)
+    given = share.time_for(length, turns=1)
+    assert given.fits_share == fits_share
+    assert (used_s + given.limit_s + length.overhead_s <= 300) == fits_share
+
+
+@pytest.mark.parametrize(
+    ("job", "until_s", "fits_share"),
+    [
+        (Job("h2", "hosts", "lab:5", probes=("kill-leader-probe",)), 290, False),
+        (Job("g1-shrink", "shrink", "lab:5"), 290, True),
+        (Job("g1-shrink", "shrink", "lab:5"), 595, False),
+    ],
+)
+def test_the_sweep_goes_on_after_a_shrink_while_the_campaign_has_time(
+    job: Job, until_s: float, fits_share: bool, tmp_path: Path
+) -> None:
+    plan, clock = from_document({"targets": [{}]}), StoppedClock(600)
+    controller = Controller(tmp_path, plan, clock, lambda _: None)
+    session = controller._session
+    with closing(controller.state):
+        session.stop_reason = "the test starts no runs"
+        session.workers[0].pending, clock.now_s = PendingJob(job), until_s
+        controller._poll()
+    assert session.sweep.time_for(RunLength(plan, plan.targets[0]), turns=1).fits_share == fits_share
 
 
 def test_a_resumed_campaign_goes_on_with_the_probes_that_are_left(tmp_path: Path) -> None:
     plan = from_document({"targets": [{"system": "onethrone"}]})
-    times = {plan.targets[0].name: SweepTime(60.0, ends_by_half_time=True)}
+    times = {plan.targets[0].name: SweepTime(60.0, fits_share=True)}
     with closing(CampaignState(tmp_path, plan, lambda _: None)) as state:
         state.append("session", pid=1, length_s=9)
         state.next_run("lab:5", sweep_times=times)  # the self-test
