@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from onethrone.checker.facts.table import Table
 from onethrone.checker.guarantees.details import leader_waits, wait_messages
+from onethrone.checker.guarantees.details.convergence_types import what_was_missing
 from onethrone.checker.guarantees.details.leader_waits import PERIOD_LABELS, only_lacks_followers, was_tested
 from onethrone.checker.guarantees.details.wait_messages import USUAL_WORDING, WaitWording
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
@@ -44,7 +45,7 @@ def check(table: Table, wording: WaitWording = USUAL_WORDING) -> Result:
 
 def _no_leader(of: Phrases) -> str:
     """Describes the impact of the worst `gray-outage`: how long there was no leader, and during which faults."""
-    return f"No {of.words.leader} for {of.duration} with {describe(of.worst.faults, briefly=True)}"
+    return f"No {what_was_missing(of)} for {of.duration} with {describe(of.worst.faults, briefly=True)}"
 
 
 GRAY_OUTAGE = ViolationType(

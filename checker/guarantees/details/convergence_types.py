@@ -32,13 +32,16 @@ def _no_leader(of: Phrases) -> str:
     if "replaced" in of.worst.numbers:
         old = f"the old {of.words.leader}, {of.worst.leader},"
         return f"Two {of.words.leaders} for {of.duration}, because {old} did not step down"
+    return f"No {what_was_missing(of)} for {of.duration} despite a healthy majority"
+
+
+def what_was_missing(of: Phrases) -> str:
+    """Names what the worst wait for a leader lacked: "leader", "stable leader" or "agreement on a leader"."""
     if of.worst.numbers.get("brief_leaders"):
-        missing = f"stable {of.words.leader}"
-    elif of.worst.numbers.get("leaders"):
-        missing = f"agreement on a {of.words.leader}"
-    else:
-        missing = of.words.leader
-    return f"No {missing} for {of.duration} despite a healthy majority"
+        return f"stable {of.words.leader}"
+    if of.worst.numbers.get("leaders"):
+        return f"agreement on a {of.words.leader}"
+    return of.words.leader
 
 
 def _not_following(of: Phrases) -> str:

@@ -149,6 +149,12 @@ def test_a_majority_beside_something_gray_needs_a_leader(name: str, until: float
     assert verdict.account_s["faulted"] < 0.1
 
 
+def test_the_headline_does_not_deny_a_leader_that_only_lacks_followers(tmp_path: Path) -> None:
+    (builder := outage(30.0)).fault("f1", "some", [{"clock": ["n1"]}], 2.0, 40.0)
+    builder.lead("n2", epoch=2, at=4)
+    assert "No agreement on a leader for" in builder.check(tmp_path).summary
+
+
 def test_without_a_healthy_fully_connected_majority_nothing_is_guaranteed(tmp_path: Path) -> None:
     ring = {f"n{n + 1}": [f"n{(n + 2) % 5 + 1}", f"n{(n + 3) % 5 + 1}"] for n in range(5)}
     (builder := outage(servers=5)).fault("f1", "partition", [{"drops": ring}], 2.0, 29.0)
