@@ -18,6 +18,7 @@ from onethrone.checker.facts.conditions import (
     leaders,
     parties,
 )
+from onethrone.checker.facts.fact import ON_LINKS
 from onethrone.checker.facts.intervals import Intervals
 from onethrone.checker.facts.table import Table
 from onethrone.checker.guarantees.details.convergence_types import (
@@ -38,8 +39,8 @@ class WaitWording:
     def boot_advice(self, table: Table, hosts: list[str]) -> str:
         """Returns what to change if these restarted servers were merely slow to start."""
         return (
-            f"If {join_with_and(hosts)} only {'needs' if len(hosts) == 1 else 'need'} longer to start, raise `boot_s` "
-            f"(now {seconds(table.run.boot_deadline_ns):g} s), and add a `ready` health check to the system file"
+            f"If {join_with_and(hosts)} only {'needs' if len(hosts) == 1 else 'need'} longer to start, allow more "
+            f"than {seconds(table.run.boot_deadline_ns):g} s with --start-timeout"
         )
 
     def stale_label(self, table: Table, time: int) -> tuple[str, str] | None:
@@ -105,7 +106,8 @@ def report_stragglers(table: Table, findings: Findings, leader: str, wait: GapPi
         "restarted": 1 if is_restart else None,
         "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
     }
-    advice = wording.boot_advice(table, hosts) if is_restart else ""
+    may_be_slow = is_restart and not any(_met_fault_while_rejoining(table, host, time) for host in hosts)
+    advice = wording.boot_advice(table, hosts) if may_be_slow else ""
     if stale := wording.stale_label(table, time):
         clause, advice = stale
         message, numbers["stale_label"] = f"{clause}, for {length} ({deadline})", 1
@@ -113,6 +115,16 @@ def report_stragglers(table: Table, findings: Findings, leader: str, wait: GapPi
     finding = findings.new_miss(NOT_FOLLOWING, message, ops, wait, duration_s=duration_s, **numbers)
     finding.servers, finding.since, finding.leader, finding.advice = sorted(hosts), since, leader, advice
     findings.append(finding, (), is_tolerated=is_guess)
+
+
+def _met_fault_while_rejoining(table: Table, host: str, time: int) -> bool:
+    """Returns True if a network or DNS fault affected a server between its restart and `time`, in ns.
+
+    That fault is then a likelier reason for its absence than a slow start.
+    """
+    ((restarted_at, _),) = restarts.rejoining(table, host).overlapping(time, time + 1)
+    effects = (extent for fact, extent in table.rows(*ON_LINKS) if host in (fact.host, fact.peer))
+    return any(extent.sure.touches(restarted_at, time) for extent in effects)
 
 
 def _describe_errors(table: Table, hosts: list[str], wait: GapPiece) -> str:
