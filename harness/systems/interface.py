@@ -542,7 +542,7 @@ class Command:
             down.
         reader: A program that reads the server's output from a terminal and writes `output` instead of the server. It
             is not affected by faults, and runs until the end of the run.
-        clock: Which clocks a clock fault skews: `monotonic` for both the monotonic and the wall clock, or `wall` for
+        clock: The default `mode` of a clock fault: `monotonic` for both the monotonic and the wall clock, or `wall` for
             only the wall clock.
         takes_wrappers: Whether the program is a supervisor. If so, it gets `ServerSpec.wrappers` as extra arguments,
             and must start the real server through them, as the server's user.

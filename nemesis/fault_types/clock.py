@@ -21,7 +21,8 @@ from onethrone.nemesis.formatting import join_names
 
 JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
 BACK = "back"
-"""The variant of a jump that goes back. It only suits lease candidates, whose monotonic clock is never skewed."""
+"""The variant of a jump that goes back. It only suits hosts whose default mode is `WALL`."""
+MODE, WALL, MONOTONIC = "mode", "wall", "monotonic"
 
 _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE: ""}
 
@@ -34,13 +35,19 @@ class ServerClockFault(OnServers):
     params = {
         "change": Param("how the clock changes", choices=(JUMP, SKEW, STROBE, FREEZE)),
         "offset_ms": Param(
-            "for jump, how far the clock jumps ahead; negative values jump back, but only on a lease candidate",
+            "for jump, how far the clock jumps ahead; negative values jump back, but only in the mode wall",
             -86_400_000,
             86_400_000,
             optional=True,
         ),
         "rate": Param("for skew, clock seconds per real second", 0.5, 10, optional=True),
         "period_ms": Param("for strobe, how long the clock stops before it catches up", 10, 10_000, optional=True),
+        MODE: Param(
+            "wall changes only the wall clock, which is the default for lease candidates; monotonic also changes the "
+            "monotonic clock, which is the default for servers",
+            choices=(WALL, MONOTONIC),
+            optional=True,
+        ),
     }
     effect = "clock"
     deposing = (FaultTemplate(name, "leader", variant=FREEZE),)
@@ -62,16 +69,18 @@ class ServerClockFault(OnServers):
         """Raises FaultError unless the fault has exactly the parameter that its `change` needs."""
         change = fault.params["change"]
         needed = _PARAM_OF_CHANGE[change]
-        extra = set(fault.params) - {"change", needed}
+        extra = set(fault.params) - {"change", MODE, needed}
         if extra:
             raise FaultError("params", f"a clock {change} does not take the parameter {sorted(extra)[0]}")
         if needed and needed not in fault.params:
             raise FaultError("params", f"a clock {change} needs the parameter {needed}")
         if change == JUMP and abs(fault.params["offset_ms"]) < 1:
             raise FaultError("params.offset_ms", "a clock must jump by at least 1 ms")
+        if change == JUMP and fault.params["offset_ms"] < 0 and fault.params.get(MODE) == MONOTONIC:
+            raise FaultError("params.offset_ms", f'a monotonic clock cannot jump back; use {MODE} = "{WALL}"')
 
     def simulation_of(self, params: Params) -> str:
-        return "" if params.get("offset_ms", 0) < 0 else self.simulation
+        return "" if params.get("offset_ms", 0) < 0 or params.get(MODE) == WALL else self.simulation
 
     def size(self, params: Params) -> dict[str, float] | None:
         if params["change"] == STROBE:
@@ -95,11 +104,16 @@ class ServerClockFault(OnServers):
         if "backend" not in evidence:
             return ""
         lead_s, rate = evidence["lead_ms"] / 1000, evidence["rate"]
-        return f"the clock was off by {lead_s:+.3f} s and ran at {rate:.2f}x speed ({evidence['backend']})"
+        change = f"was off by {lead_s:+.3f} s and ran at {rate:.2f}x speed"
+        if evidence.get(MODE) == WALL:
+            return f"the wall clock {change}, and the monotonic clock was left alone ({evidence['backend']})"
+        return f"the clock {change} ({evidence['backend']})"
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         many = len(hosts) > 1
-        clock = f"{join_names(hosts)}'s clock{'s' if many else ''}"
+        modes = {own.get(MODE) for own in (value.get("evidence") or {}).values() if isinstance(own, Mapping)}
+        noun = "wall clock" if modes == {WALL} else "clock"
+        clock = f"{join_names(hosts)}'s {noun}{'s' if many else ''}"
         if begins:
             change = f" ({value['change']})" if "change" in value else ""
             return f"{clock} {'are' if many else 'is'} skewed{change}"

@@ -393,7 +393,7 @@ class DnsAction(Action):
 class ClockAction(Action):
     """Makes the server's clock jump, drift, strobe or freeze, without changing the host's clock.
 
-    The request has `change`, and `offset_ms`, `rate` or `period_ms`.
+    The request has `change`, and `offset_ms`, `rate` or `period_ms`. It may have a `mode`.
     """
 
     do = "clock"
@@ -406,6 +406,7 @@ class ClockAction(Action):
         change: dict[str, Any] = {
             name: request[name] for name in ("change", "offset_ms", "rate", "period_ms") if name in request
         }
+        change["mode"] = request.get("mode", server.clock.default_mode)
         server.clock.set(fault_id, change, server.own_members())
         self.held[fault_id] = server
         self.host.update_watchdog()
@@ -414,7 +415,8 @@ class ClockAction(Action):
             self.host.later(CLOCK_SEARCH_S, lambda: self._watch(server))
         if change["change"] == "strobe":
             self.host.later(change["period_ms"] / 1000, lambda: self._strobe(server, fault_id, change["period_ms"]))
-        return (yield from self._read_clock(server))
+        evidence = yield from self._read_clock(server)
+        return {**evidence, "mode": change["mode"]}
 
     def _watch(self, server: ServerProcess) -> None:
         """Skews the server's new processes, and reschedules itself while the server's clock is skewed.
@@ -429,7 +431,7 @@ class ClockAction(Action):
         for process, skewed in clock.processes.items():
             if skewed.newly_escaped():
                 self.host.notify("wait-escaped", program=linux.program_name(process.pid))
-        clock.is_watched = bool(clock.faults or clock.skew.kept) and self.host.servers.get(server.name) is server
+        clock.is_watched = bool(clock.faults or clock.kept_ns) and self.host.servers.get(server.name) is server
         if clock.is_watched:
             self.host.later(CLOCK_SEARCH_S, lambda: self._watch(server))
 

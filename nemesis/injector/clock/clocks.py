@@ -8,8 +8,9 @@ The rules:
 
 1.  Nothing touches a server before its first clock fault, and no clock fault sends it a signal.
 2.  When a fault ends, the wall clock loses that fault's error, as when NTP steps it.
-3.  The monotonic clock moves with the wall clock, but never backward: it keeps what it has gained until the server
-    restarts. With `"clock": "wall"` the monotonic clock is not skewed, and the wall clock may also jump back.
+3.  In the mode "monotonic", the monotonic clock moves with the wall clock, but never backward: it keeps what it has
+    gained until the server restarts. In the mode "wall" it is not skewed, and the wall clock may also jump back. A
+    fault that names no mode has that of the server's definition (`clock`).
 4.  A fault is refused if it is unsafe for one of the server's programs (`nemesis.injector.clock.timed_waits`), unless
     that program only supervises others. It is also refused for a shell script, whose `date` exits before we could skew
     it.
@@ -43,7 +44,11 @@ class FakeClock:
     """One server's skewed clock. `on_unsupported` is called with the reason when a program cannot be skewed."""
 
     def __init__(self, mode: str, on_unsupported: Callable[[str], None]) -> None:
-        self.mode = mode  # "monotonic" (both clocks are skewed) or "wall"
+        self.default_mode = mode
+        self.kept_ns = 0
+        """The lead that the monotonic clock has kept from past faults."""
+        self._wall_only = mode == "wall"
+        """Whether we know that no fault has ever skewed the monotonic clock."""
         self.skew = vdso.Skew()
         self.faults: dict[str, dict[str, Any]] = {}
         self.processes: dict[linux.Identity, vdso.SkewedProcess] = {}
@@ -57,15 +62,19 @@ class FakeClock:
     def set(self, fault_id: str, change: dict[str, Any], processes: Sequence[linux.ProcessInfo]) -> None:
         """Adds a clock fault, and recomputes the skew. Call `spread` to apply the skew to the processes.
 
-        Raises Refused if `change` is invalid, and Unsupported if one of the server's `processes` cannot be skewed
-        safely.
+        `change` must have a `mode`. Raises Refused if `change` is invalid, and Unsupported if one of the server's
+        `processes` cannot be skewed safely.
         """
-        check_change(change, self.mode)
-        why = _why_unsupported(processes, self.mode == "wall") if processes else self._why_left_out
+        check_change(change)
+        wall_only = self._wall_only and change["mode"] == "wall"
+        is_stricter = wall_only != self._wall_only
+        why = _why_unsupported(processes, wall_only, is_stricter) if processes else self._why_left_out
         if why:
             self._leave_out(why)
             raise Unsupported("skipped, because " + why)
-        self._why_left_out = ""
+        self._why_left_out, self._wall_only = "", wall_only
+        for skewed in self.processes.values():
+            skewed.wall_only = wall_only
         with self._changing():
             self.faults[fault_id] = change
             self._errors_ns[fault_id] = round(change["offset_ms"] * 1e6) if change["change"] == "jump" else 0
@@ -83,7 +92,8 @@ class FakeClock:
 
     def started(self) -> None:
         """Resets the lead that the monotonic clock kept from past faults, because the server has restarted."""
-        self.skew = self.skew._replace(kept=0)
+        self.skew = self.skew._replace(monotonic_lead=self.skew.monotonic_lead - self.kept_ns)
+        self.kept_ns = 0
 
     def strobe_ms(self) -> float | None:
         """Returns the period of the strobe that is in effect, in milliseconds, or None if there is none."""
@@ -93,7 +103,7 @@ class FakeClock:
         """Applies the current skew to the server's processes. Returns the pids that must be retried."""
         known, self.processes, missed = self.processes, {}, []
         for process in processes:
-            skewed = known.get(process.identity) or vdso.SkewedProcess(process.identity, self.mode == "wall")
+            skewed = known.get(process.identity) or vdso.SkewedProcess(process.identity, self._wall_only)
             self.processes[process.identity] = skewed
             try:
                 if not skewed.apply(self.skew, install=bool(self.faults)):
@@ -106,7 +116,7 @@ class FakeClock:
     def confirm(self, processes: Sequence[linux.ProcessInfo]) -> None:
         """Verifies that none of these processes still has the skew of a fault that has ended. Raises Refused."""
         for process in processes:
-            skewed = self.processes.get(process.identity) or vdso.SkewedProcess(process.identity, self.mode == "wall")
+            skewed = self.processes.get(process.identity) or vdso.SkewedProcess(process.identity, self._wall_only)
             skewed.confirm(self.skew)
 
     def _leave_out(self, why: str) -> None:
@@ -126,19 +136,29 @@ class FakeClock:
         if fault := self._in_force():
             self._errors_ns[fault] += old.lead_at(now) - old.lead
         yield
-        lead = sum(self._errors_ns.values())
-        rate = self.faults[self._in_force()].get("rate", 0.0) if self._in_force() else 1.0
-        self.skew = vdso.Skew(now, lead, rate, old.kept + max(0, old.lead_at(now) - lead))
+        in_force = self._in_force()
+        rate = self.faults[in_force].get("rate", 0.0) if in_force else 1.0
+        monotonic = [fault for fault, change in self.faults.items() if change["mode"] == "monotonic"]
+        monotonic_error_ns = sum(self._errors_ns[fault] for fault in monotonic)
+        self.kept_ns = max(self.kept_ns, old.monotonic_lead_at(now) - monotonic_error_ns)
+        self.skew = vdso.Skew(
+            since=now,
+            lead=sum(self._errors_ns.values()),
+            rate=rate,
+            monotonic_lead=monotonic_error_ns + self.kept_ns,
+            monotonic_rate=rate if in_force in monotonic else 1.0,
+        )
 
 
-def _why_unsupported(processes: Sequence[linux.ProcessInfo], wall_only: bool) -> str | None:
+def _why_unsupported(processes: Sequence[linux.ProcessInfo], wall_only: bool, again: bool) -> str | None:
     """Returns why these processes' clocks cannot be skewed safely, or None if they can.
 
     A process that only supervises others is ignored. `wall_only` means that the monotonic clock will not be skewed.
+    With `again`, the processes that are already skewed are checked too.
     """
     for process in processes:
         try:
-            vdso.SkewedProcess(process.identity, wall_only).check()
+            vdso.SkewedProcess(process.identity, wall_only).check(again)
         except Unsupported as error:
             if not _only_supervises(process, processes):
                 return str(error)
@@ -165,10 +185,12 @@ def _is_script(processes: Sequence[linux.ProcessInfo]) -> bool:
     return max(ages_s.values(), default=0) > 2 and lasting <= SCRIPT_PROGRAMS
 
 
-def check_change(change: dict[str, Any], mode: str) -> None:
+def check_change(change: dict[str, Any]) -> None:
     """Raises Refused unless `change` is a valid clock fault. Only the mode "wall" allows a backward jump."""
     ranges = {"jump": ("offset_ms", 1, 86_400_000), "skew": ("rate", 0.5, 10), "strobe": ("period_ms", 10, 10_000)}
-    name = change.get("change")
+    name, mode = change.get("change"), change["mode"]
+    if mode not in ("monotonic", "wall"):
+        raise Refused("mode: %r is not one of monotonic, wall" % (mode,))
     if name == "freeze":
         return
     if name not in ranges:
@@ -180,7 +202,7 @@ def check_change(change: dict[str, Any], mode: str) -> None:
     if name == "jump" and value < 0 and mode == "wall":
         value = -value
     if not low <= value <= high:
-        hint = "; a monotonic clock cannot go backwards" if name == "jump" and value < 0 else ""
+        hint = '; a monotonic clock cannot go backwards, so add mode = "wall"' if name == "jump" and value < 0 else ""
         raise Refused("%s: %g is not between %g and %g%s" % (field, value, low, high, hint))
 
 
@@ -265,7 +287,7 @@ def verify_readings(readings: list[ClockReading], clock: FakeClock, source: str)
     """
     first, second = readings
     true_gap = (second.before + second.after - first.before - first.after) / 2
-    rate = (second.wall - first.wall) / true_gap
+    rate, monotonic_rate = (second.wall - first.wall) / true_gap, (second.monotonic - first.monotonic) / true_gap
     speedup = max(1.0, clock.skew.rate)  # how much of the clock's time passes during a reading
     lead = second.wall - (second.before + second.after) // 2
     error_ns = speedup * (first.after - first.before + second.after - second.before) / 2 + 1e6 * speedup
@@ -276,7 +298,7 @@ def verify_readings(readings: list[ClockReading], clock: FakeClock, source: str)
         "lead_error_ms": round((second.after - second.before) / 2e6 + 0.001, 3),
         "rate": round(rate, 4),
         "rate_error": round(error_ns / true_gap, 4),
-        "monotonic_rate": round((second.monotonic - first.monotonic) / true_gap, 4),
+        "monotonic_rate": round(monotonic_rate, 4),
     }
     strobe_ms, expected = clock.strobe_ms(), clock.skew.lead_at((second.before + second.after) // 2)
     if strobe_ms is not None:
@@ -286,6 +308,8 @@ def verify_readings(readings: list[ClockReading], clock: FakeClock, source: str)
     else:
         if abs(lead - expected) > error_ns + 20e6:
             raise Refused("the clock reads %.3f ms ahead, not %.3f ms" % (lead / 1e6, expected / 1e6))
-        if abs(rate - clock.skew.rate) > error_ns / true_gap + 0.02:
-            raise Refused("the clock runs at %.3fx speed instead of %.3fx" % (rate, clock.skew.rate))
+        rates = (("clock", rate, clock.skew.rate), ("monotonic clock", monotonic_rate, clock.skew.monotonic_rate))
+        for name, measured, intended in rates:
+            if abs(measured - intended) > error_ns / true_gap + 0.02:
+                raise Refused("the %s runs at %.3fx speed instead of %.3fx" % (name, measured, intended))
     return evidence

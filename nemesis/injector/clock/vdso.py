@@ -73,17 +73,22 @@ class Skew(NamedTuple):
     """How a server's clocks differ from the true ones. Times are in nanoseconds.
 
     At the true wall time `since`, the wall clock is `lead` ahead, and it then gains (rate - 1) seconds per second. The
-    monotonic clock is ahead by a further `kept`, which is left over from past faults.
+    monotonic clock has its own lead and rate.
     """
 
     since: int = 0
     lead: int = 0
     rate: float = 1.0
-    kept: int = 0
+    monotonic_lead: int = 0
+    monotonic_rate: float = 1.0
 
     def lead_at(self, now: int) -> int:
         """Returns how many nanoseconds the skewed wall clock is ahead at the true wall time `now`."""
         return self.lead + round((now - self.since) * (self.rate - 1))
+
+    def monotonic_lead_at(self, now: int) -> int:
+        """Like `lead_at`, for the monotonic clock."""
+        return self.monotonic_lead + round((now - self.since) * (self.monotonic_rate - 1))
 
 
 class Layout(NamedTuple):
@@ -142,23 +147,26 @@ class Vdso:
                 targets[int.from_bytes(old, "little")] = self._data + CODE_AT + stub
         memory.redirect([self._start, *timed_waits.c_libraries(memory).values()], targets)
 
-    def update(self, skew: Skew, wall_only: bool) -> None:
+    def update(self, skew: Skew) -> None:
         """Writes the rows for this skew under the sequence lock, unless the process already has that skew.
 
-        The lock is the lowest byte of the version. With `wall_only`, the monotonic clocks are not skewed.
+        The lock is the lowest byte of the version.
         """
         old, version = self.table, _version_of(skew)
         if not old.startswith(version):
             self.memory.write(self._data, b"\1")
-            self.memory.write(self._data + 1, version[1:] + _rows(skew, wall_only, old[VERSION_BYTES:]))
+            self.memory.write(self._data + 1, version[1:] + _rows(skew, old[VERSION_BYTES:]))
             self.memory.write(self._data, version[:1])
 
 
 class SkewedProcess:
-    """Applies a clock skew to one process, and keeps track of the progress between attempts."""
+    """Applies a clock skew to one process, and keeps track of the progress between attempts.
+
+    While `wall_only` is true, no skew touches the monotonic clock, so timeouts on that clock need no conversion.
+    """
 
     def __init__(self, process: linux.Identity, wall_only: bool) -> None:
-        self._process, self._wall_only = process, wall_only
+        self._process, self.wall_only = process, wall_only
         self.is_skewed = False
         self._was_ever_skewed = False
         self._busy: dict[int, int] = {}
@@ -168,10 +176,10 @@ class SkewedProcess:
         self._suspects: set[timed_waits.UnconvertedWait] = set()
         self._has_escaped = False
 
-    def check(self) -> None:
-        """Raises Unsupported if the process's program cannot be skewed safely."""
+    def check(self, again: bool = False) -> None:
+        """Raises Unsupported if the program cannot be skewed safely. Only `again` checks one that has our code."""
         with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
-            if not vdso.has_code and (why := timed_waits.why_unsupported(vdso.memory, self._wall_only)):
+            if (again or not vdso.has_code) and (why := timed_waits.why_unsupported(vdso.memory, self.wall_only)):
                 raise Unsupported("%s %s" % (linux.program_name(self._process.pid), why))
 
     def apply(self, skew: Skew, install: bool) -> bool:
@@ -182,7 +190,7 @@ class SkewedProcess:
         self.is_skewed = False
         with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
             if vdso.is_skewed or (install and self._prepare(vdso)):
-                vdso.update(skew, self._wall_only)
+                vdso.update(skew)
                 self.is_skewed = self._was_ever_skewed = True
         return self.is_skewed or not (install and linux.alive(self._process))
 
@@ -192,7 +200,7 @@ class SkewedProcess:
         try:
             with contextlib.suppress(ProcessLookupError), _opened(self._process) as vdso:
                 if vdso.is_skewed:
-                    vdso.update(skew, self._wall_only)
+                    vdso.update(skew)
                     if not vdso.table.startswith(_version_of(skew)):
                         raise Refused("the clock of process %d is still skewed" % pid)
         except Unsupported as error:
@@ -228,7 +236,7 @@ class SkewedProcess:
         before, self._suspects = self._suspects, set()
         with contextlib.suppress(Refused, ProcessLookupError), _opened(self._process) as vdso:
             waits = set(timed_waits.unconverted_waits(vdso.memory)) - self._earlier if vdso.is_skewed else set()
-            self._suspects = {wait for wait in waits if wait.is_on_wall_clock or not self._wall_only}
+            self._suspects = {wait for wait in waits if wait.is_on_wall_clock or not self.wall_only}
         self._has_escaped = bool(before & self._suspects)
         return self._has_escaped
 
@@ -243,7 +251,7 @@ def heal(processes: Iterable[linux.Identity]) -> None:
     for process in processes:
         with contextlib.suppress(Refused, ProcessLookupError), _opened(process) as vdso:
             if vdso.is_skewed:
-                vdso.update(Skew(), wall_only=False)
+                vdso.update(Skew())
 
 
 def copy(source: linux.Identity, probe: linux.Identity) -> None:
@@ -279,21 +287,24 @@ def _opened(process: linux.Identity) -> Iterator[Vdso]:
         raise ProcessLookupError(process.pid) from None
 
 
-def _rows(skew: Skew, wall_only: bool, old_rows: bytes) -> bytes:
+def _rows(skew: Skew, old_rows: bytes) -> bytes:
     """Returns the packed rows that give each clock this skew from now on.
 
     A monotonic clock never starts below what it reads under `old_rows`, so it cannot run backward.
     """
     rows = []
     for clock, (since, base, rate) in zip(CLOCKS, ROW.iter_unpack(old_rows)):
-        if clock in CPU_CLOCKS or (wall_only and clock not in WALL_CLOCKS):
+        if clock in CPU_CLOCKS:
             rows.append(TRUE_ROW)
             continue
         now = time.clock_gettime_ns(clock)
-        reading = now + skew.lead_at(now if clock == time.CLOCK_REALTIME else time.time_ns())
-        if clock not in WALL_CLOCKS:
-            reading = max(reading + skew.kept, base + (now - since) * rate // ONE)
-        rows.append(ROW.pack(now, reading, round(skew.rate * ONE)))
+        wall_now = now if clock == time.CLOCK_REALTIME else time.time_ns()
+        if clock in WALL_CLOCKS:
+            reading, new_rate = now + skew.lead_at(wall_now), skew.rate
+        else:
+            reading = max(now + skew.monotonic_lead_at(wall_now), base + (now - since) * rate // ONE)
+            new_rate = skew.monotonic_rate
+        rows.append(ROW.pack(now, reading, round(new_rate * ONE)))
     return b"".join(rows)
 
 

@@ -79,7 +79,9 @@ def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_skewed(on
         try:
             one.wait_until_it_serves()
             skewed = vdso.SkewedProcess(linux.read_process(process.pid).identity, wall_only=False)
-            wait_for(lambda: skewed.apply(vdso.Skew(lead=day_ns), install=True), "its clock is skewed")
+            wait_for(
+                lambda: skewed.apply(vdso.Skew(lead=day_ns, monotonic_lead=day_ns), install=True), "its clock is skewed"
+            )
             assert json.loads(one.ask("clck"))["monotonic_ns"] > time.monotonic_ns() + day_ns / 2
             before = time.monotonic_ns()
         finally:

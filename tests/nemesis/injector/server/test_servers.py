@@ -562,6 +562,22 @@ def test_a_wall_clock_alone_may_jump_back_and_leaves_the_monotonic_one(one: Ense
     assert monotonic[-1] - monotonic[0] < 60e9
 
 
+def test_a_fault_can_choose_another_mode_than_its_server_has(one: Ensemble) -> None:
+    one.start("n1", CLOCKS, clock="wall", clck=["127.0.0.1", 7100])
+    written(one)
+
+    def rates(verified: dict[str, Any]) -> object:
+        return pytest.approx((verified["rate"], verified["monotonic_rate"]), abs=verified["rate_error"] + 0.02)
+
+    assert rates(one.ask("n1", "clock", fault="f1", change="skew", rate=2.0)) == (2, 1)
+    verified = one.ask("n1", "clock", fault="f2", change="skew", rate=4.0, mode="monotonic")
+    assert (verified["mode"], rates(verified)) == ("monotonic", (4, 4))
+    assert rates(one.ask("n1", "undo", fault="f2")["clock"]) == (2, 1)
+    assert one.ask("n1", "clock", fault="f3", change="jump", offset_ms=-60_000)["mode"] == "wall"
+    monotonic = [line["monotonic"] for line in written(one)]
+    assert monotonic == sorted(monotonic)
+
+
 def test_a_monotonic_clock_cannot_be_asked_to_go_back_and_a_server_without_a_skewed_clock_has_none(
     one: Ensemble,
 ) -> None:
