@@ -25,6 +25,12 @@ The first rule that applies says how long the wait lasts, counted from the last 
     expires, such waits would leave no time for other faults. So once that deadline has been missed, later faults of
     the same type last only three leases. So do the waits between faults, while the same outage goes on.
 
+After the faults of a scenario, the fourth rule also waits for *hidden damage*. A holder that the faults or the lock
+service's outage have interrupted may have resumed on an old session, which the service keeps for one more lease. An old
+holder may resume when it reconnects. The next fault would make either overlap look like a failover, so the wait lasts
+until those sessions have expired and TCP has stopped backing off. Pairs of faults and written schedules do not wait for
+that, because their timing is the point.
+
 With candidates that announce many turns, the second and fourth rules would never end the wait. So it ends with a turn
 that begins after a third of a lease, or after one and a half leases during a fault.
 
@@ -42,7 +48,7 @@ Example: the holder is isolated at 0 s, the lease is 3 s, and the failover deadl
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import NamedTuple, Protocol
 
 from onethrone.checker.analysis.tcp_backoff import silences_ms
@@ -76,6 +82,8 @@ from onethrone.plugins.leases.checker.run_part import BACKOFF_MAX_NS, candidates
 
 UNNOTICED = 1.5
 """How long to watch a holder that may have lost the lease without noticing, in leases."""
+LATE_EXPIRY_NS = 3 * 10**9
+"""How much later than a lease a rival can be seen working. ZooKeeper expires sessions only every two seconds."""
 BOOT_MAX = 2
 """The most time that a restarted rival gets to boot, in leases."""
 TURNS = 2
@@ -117,13 +125,18 @@ class WorkMonitor(Protocol):
 
 
 class LeaseFailoverWatch(Watch):
-    """Waits for the candidates for a lease to recover. The module docstring has the rules."""
+    """Waits for the candidates for a lease to recover. The module docstring has the rules.
+
+    Args:
+        monitor: Says who is working right now.
+        pairs: The names of the scenarios that are pairs of faults.
+    """
 
     memory_ns = 2 * BACKOFF_MAX_NS  # a disruption, and the back-off after it
 
-    def __init__(self, monitor: WorkMonitor) -> None:
+    def __init__(self, monitor: WorkMonitor, pairs: Container[str]) -> None:
         super().__init__()
-        self._monitor = monitor
+        self._monitor, self._pairs = monitor, pairs
         self._boot_ns: int | None = None
         """The time from a start to the run's first work report. 0 with a probe, which may wait for a new database."""
         self._unready: set[str] = set()
@@ -343,7 +356,25 @@ class LeaseFailoverWatch(Watch):
         steady_at = max(self._since, holder.since_ns) + needed_ns
         if sat_out:
             steady_at = max([steady_at, *map(_silent_until, table.faults)])
-        return holder.last_ns >= max(steady_at, booted_at)
+        return holder.last_ns >= max(steady_at, booted_at, self._damage_shows_at(table, holder.host))
+
+    def _damage_shows_at(self, table: Table, holder: str) -> float:
+        """Returns by when the hidden damage of a scenario's latest faults causes an overlap, in ns, or 0."""
+        if table.faults_at(LAST):
+            return 0
+        expiry_ns = lease_of(table).duration_ns + LATE_EXPIRY_NS
+        times = [0.0]
+        for fault in table.faults:
+            scenario, _, _ = fault.value.scenario.partition(".")
+            if not scenario or scenario in self._pairs or fault.until < table.faults[-1].since:
+                continue
+            times.append(_silent_until(fault))
+            if not _targets([fault]).isdisjoint(table.run.voters):
+                # A lock service that restarts or changes its leader gives every session a full lease again.
+                times.append(max(fault.until, self.live.joined_at) + expiry_ns)
+            elif holder in _targets([fault]):
+                times.append(fault.until + expiry_ns)
+        return max(times)
 
 
 @derived

@@ -16,6 +16,7 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.election_rules import ElectionRules, RunWatch
 from onethrone.harness.util.terminal.progress import Progress
+from onethrone.nemesis.pairs import PAIRS
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
@@ -81,7 +82,7 @@ class LeaseRules(ElectionRules):
 
     def watch(self, recorder: Recorder, monitor: ClusterMonitor, run_op: Op) -> RunWatch:
         """Returns a watch that ends a wait once one candidate works steadily as leader."""
-        return RunWatch(LeaseFailoverWatch(LeaseMonitor.of(monitor)), recorder, run_op)
+        return RunWatch(LeaseFailoverWatch(LeaseMonitor.of(monitor), PAIRS), recorder, run_op)
 
     def leader_timeout_s(self, run: RunOp) -> float:
         """Returns the seconds for the lock service to start, an old lease to expire, and a candidate to take over."""

@@ -18,6 +18,7 @@ from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.election_rules import RunWatch
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import FaultSpec, resolve
+from onethrone.nemesis.pairs import PAIRS
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
@@ -52,7 +53,7 @@ class World(Recorder):
         run = value | {"unjudged": unchecked, "lease": msgspec.to_builtins(LEASE)} | more
         self.progress = Lines()
         self.monitor = LeaseMonitor(self, HOSTS, (), self.progress, candidates=CANDIDATES, lease=LEASE)
-        self.watch = RunWatch(LeaseFailoverWatch(self.monitor), self, Op(0, 0, "controller", "info", "run", run))
+        self.watch = RunWatch(LeaseFailoverWatch(self.monitor, PAIRS), self, Op(0, 0, "controller", "info", "run", run))
         self.work_spans: dict[str, tuple[float, float]] = {"a": (-5, FOREVER)}
         """From when to when each candidate works, five times a second."""
         for host in HOSTS:
@@ -76,8 +77,9 @@ class World(Recorder):
                 if self.tick % 2 == 0 and since_s <= self.tick / 10 <= until_s:
                     self.monitor.on_heartbeat(host)
 
-    def start(self, fault_type: str, targets: str) -> None:
-        fault = FaultSpec("f1", fault_type, 0, 1, targets, "isolate" if fault_type in ("partition", "refuse") else "")
+    def start(self, fault_type: str, targets: str, scenario: str = "") -> None:
+        shape = "isolate" if fault_type in ("partition", "refuse") else ""
+        fault = FaultSpec("f1", fault_type, 0, 1, targets, shape, scenario=scenario)
         self.fault = resolve(fault, self.monitor.view(), 1)
         self.step("start")
 
@@ -157,6 +159,46 @@ def test_a_holder_that_sat_out_a_fault_is_watched_until_a_rival_would_work(
     world.start("refuse", targets)
     world.until(1)
     world.step("stop")
+    assert world.wait() == ("converged", end_s)
+
+
+WRITTEN, PAIR = "", f"{next(iter(PAIRS))}.4"
+
+
+@pytest.mark.parametrize(("scenario", "end_s"), [("store-down.3", 13), (PAIR, 10), (WRITTEN, 10)])
+def test_a_scenario_watches_a_resumed_holder_until_its_old_session_has_expired(
+    world: World, scenario: str, end_s: int
+) -> None:
+    world.work_spans = {}
+    world.start("kill", "store", scenario)
+    world.report("s", "stopped")
+    world.until(5)
+    world.step("stop")
+    world.report("s", "started")
+    world.until(7)
+    world.serve()
+    world.work_spans = {"a": (9, FOREVER)}
+    assert world.wait() == ("converged", end_s)
+
+
+@pytest.mark.parametrize(("holder", "end_s"), [("a", 8), ("b", 4)])
+def test_only_the_candidate_that_a_fault_hit_can_have_resumed_on_an_old_session(
+    world: World, holder: str, end_s: int
+) -> None:
+    world.start("refuse", "working", "brief-refusal.1")
+    world.work_spans = {}
+    world.until(2)
+    world.step("stop")
+    world.work_spans = {holder: (3, FOREVER)}
+    assert world.wait() == ("converged", end_s)
+
+
+@pytest.mark.parametrize(("scenario", "end_s"), [("isolated-holder.1", 13), (WRITTEN, 6)])
+def test_a_scenario_waits_until_the_old_holder_can_have_reconnected(world: World, scenario: str, end_s: int) -> None:
+    world.start("partition", "working", scenario)
+    world.work_spans = {"b": (4, FOREVER)}
+    world.until(5)
+    world.step("stop", evidence={"a": {"silent_ms": {"10.0.0.1:2379": 8000}}})
     assert world.wait() == ("converged", end_s)
 
 
