@@ -114,11 +114,12 @@ class HistoryBuilder:
                 self.follow(host, leader, epoch, at=at + 0.05)
 
     def fault(self, name: str, f: str, effects: Any, begin: float, end: float | None = None, **fields: Any) -> None:
+        evidence = fields.pop("evidence", {"n1": {"rules": 2}})
         value = {"fault": name, "hosts": [], "effects": effects, **fields}
         steps = [("start", begin)] + ([("stop", end)] if end is not None else [])
         for step, at in steps:
             self.add("nemesis", "invoke", f, value | {"step": step}, at=at)
-            self.add("nemesis", "ok", f, value | {"step": step, "evidence": {"n1": {"rules": 2}}}, at=at + 0.02)
+            self.add("nemesis", "ok", f, value | {"step": step, "evidence": evidence}, at=at + 0.02)
 
     def create(self, value: int, at: float, type: Any = "ok", server: str = "n1") -> None:
         self.add(1, "invoke", "create", value, at=at, server=server)

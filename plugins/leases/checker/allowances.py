@@ -39,6 +39,7 @@ from typing import NamedTuple
 
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.fact import ON_LINKS, Extent, Fact, View
+from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.results import Reason, seconds
@@ -94,6 +95,10 @@ class ClockSkew(NamedTuple):
     size: Size | None
     is_known: bool
     """Whether the fault was verified and its size is recorded."""
+    is_monotonic: bool
+    """Whether it skewed a monotonic clock too, and not only wall clocks."""
+    rate: float | None
+    """The clock's measured seconds per real second, or None if it did not drift or was not measured."""
 
     def error_ns(self, time: int) -> int:
         """Returns the most that a clock can have gained or lost by `time`, or `FOREVER` if the size is unknown."""
@@ -268,7 +273,24 @@ def clock_faults(table: Table, candidates: Sequence[str], since: int, until: int
 def _clock_faults(table: Table) -> list[ClockSkew]:
     """Returns every fault in the run that affects a clock."""
     return [
-        ClockSkew(hosts, fault.since, fault.until, fault.value.size, bool(fault.started and fault.value.size))
+        _clock_skew(table, fault, hosts)
         for fault in table.faults
         if (hosts := frozenset(fact.host for fact in fault.effects if fact.kind == "clock"))
     ]
+
+
+def _clock_skew(table: Table, fault: RecordedFault, hosts: frozenset[str]) -> ClockSkew:
+    size, evidence = fault.value.size, (fault.started.value.evidence if fault.started else None) or {}
+    readings = {host: own for host, own in evidence.items() if isinstance(own, dict)}
+    # A fault on several hosts can have a different mode on each, and a candidate's is the one that users ask about.
+    deciding = hosts.difference(table.run.voters) or hosts
+    is_monotonic = any(readings.get(host, {}).get("mode") == "monotonic" for host in deciding)
+    rates = [round(own["rate"], 2) for own in readings.values() if isinstance(own.get("rate"), int | float)]
+    rate = rates[0] if rates and size and size.drift else None
+    return ClockSkew(hosts, fault.since, fault.until, size, bool(fault.started and size), is_monotonic, rate)
+
+
+def wall_clock_faults(table: Table) -> int:
+    """Returns the number of verified clock faults on candidates, or 0 if any of them skewed a monotonic clock."""
+    on_candidates = [skew for skew in _clock_faults(table) if skew.is_known and skew.hosts.difference(table.run.voters)]
+    return 0 if any(skew.is_monotonic for skew in on_candidates) else len(on_candidates)

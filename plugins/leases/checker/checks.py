@@ -37,7 +37,7 @@ class LeaseChecks(Checks):
 
 
 def allowed_overlaps(verdict: Verdict) -> list[ViolationRecord]:
-    """Returns the overlaps of two leaders that no lease could have prevented and that do not fail the run, by time."""
+    """Returns the overlaps of two leaders that a fault explains and that do not fail the run, by time."""
     listed = [finding for result in verdict.results for finding in result.findings if finding.level != "failure"]
     overlaps = [finding for finding in listed if finding.code == "overlap" and finding.explained_by]
     return sorted(overlaps, key=lambda overlap: overlap.time)
@@ -54,12 +54,15 @@ def _store_reasons(table: Table) -> list[Reason]:
 
 
 def _candidate_reasons(table: Table) -> Iterator[Reason]:
-    """Yields a reason if no candidate ever worked, no fault lasted a whole lease, or leadership never moved.
+    """Yields a reason if no candidate ever worked, or if the default faults did not test what they are meant to.
 
-    With default faults, a lock service that has a primary and replicas must also have failed over.
+    Some default fault must last a whole lease, leadership must move, and a lock service that has a primary and replicas
+    must fail over. A user who chooses the faults may well expect the holder to keep its lease.
     """
     if not table.ops("act"):
         yield Reason("no-leader-ever", "no candidate ever worked as leader")
+    if not table.run.default_faults:
+        return
     lease, lengths_ns = lease_of(table), [_sure_length_ns(table, fault) for fault in effective_faults(table)]
     if lengths_ns and max(lengths_ns) < lease.duration_ns:
         lengths = f"({lease.duration_s:g} s); the longest fault lasted {format_duration(seconds(max(lengths_ns)))}"
@@ -67,7 +70,7 @@ def _candidate_reasons(table: Table) -> Iterator[Reason]:
     if table.ops("act") and not has_moved(table):
         yield Reason("lead-never-moved", NEVER_MOVED)
     run = table.run
-    if run.default_faults and run.replication and len(run.voters) > 1 and lengths_ns and not store_failovers(table):
+    if run.replication and len(run.voters) > 1 and lengths_ns and not store_failovers(table):
         yield NO_STORE_FAILOVER
 
 

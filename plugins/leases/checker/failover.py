@@ -33,7 +33,7 @@ from onethrone.plugins.leases.checker import lease_stats
 from onethrone.plugins.leases.checker.access import access, expected_able
 from onethrone.plugins.leases.checker.candidates import lease_of, link
 from onethrone.plugins.leases.checker.gaps import failover_gaps, lock_service_gap
-from onethrone.plugins.leases.checker.leaderships import NEVER_MOVED, has_moved
+from onethrone.plugins.leases.checker.leaderships import why_untested
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE, candidates_of, lease_terms
 
 LEADER_FATES = ("stopped", "paused", "isolated")
@@ -67,7 +67,7 @@ def check(table: Table) -> Result:
             reasons.append(Reason(why.code, message, tuple(sorted(gap.hosts)), time=gap.since + gap.deadline_ns))
     reasons = findings.undecided(reasons, FAILOVER_TIMEOUT)
     reasons += _missing_recovery(table)
-    result = findings.result(stats, reasons, None if has_moved(table) else NEVER_MOVED)
+    result = findings.result(stats, reasons, why_untested(table))
     for span in (span for span in lease_stats.outages(table) if span[1] - span[0] > lease.failover_deadline_ns):
         faults = dns.causes(table, table.run.ensemble, *span)
         result.dns_outages += dns_outage(
@@ -92,7 +92,7 @@ def _why_unexplained(table: Table, gap: Gap) -> Reason | None:
 
 def _add_up(pieces: list[GapPiece]) -> bool:
     """Returns True if the pieces of one gap use up more than two deadlines in all."""
-    return sum(piece.counted.length_ns / piece.deadline_ns for piece in pieces) > 2
+    return sum(piece.counted.length_ns / max(piece.deadline_ns, 1) for piece in pieces) > 2
 
 
 def _missing_recovery(table: Table) -> Iterator[Reason]:

@@ -27,7 +27,7 @@ from onethrone.checker.model.results import Reason, Result, format_duration, not
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases, name_servers
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
-from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, leaderships
+from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, has_moved, leaderships
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.checker.store_failovers import last_failover, may_differ_in_term, store_losses
 
@@ -90,7 +90,11 @@ def check(table: Table) -> Result:
             reasons.append(Reason("token-unclear", message, tuple(sorted({host, earlier.host}))))
     stats = {"tokens": len(holders), "fenced_work_reports": sum(map(fence.refused_work_reports, with_tokens))}
     is_tested = len({leadership.host for leadership in with_tokens}) > 1
-    return findings.result(stats, reasons, None if is_tested else "only one candidate used a fencing token")
+    # A user who chooses the faults may expect the holder to keep its lease, and the verdict says if it did.
+    is_excused = not (has_moved(table) or table.run.default_faults)
+    return findings.result(
+        stats, reasons, None if is_tested or is_excused else "only one candidate used a fencing token"
+    )
 
 
 def _first_uses(with_tokens: Sequence[CandidateLeadership]) -> list[CandidateLeadership]:

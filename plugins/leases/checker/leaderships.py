@@ -25,6 +25,7 @@ Example: A works, is silent for longer than its lease of 4 s, and works again.
 
 from __future__ import annotations
 
+import statistics
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -100,6 +101,19 @@ def working(table: Table, host: str) -> Intervals:
     )
 
 
+@derived
+def usual_pace_ns(table: Table) -> int:
+    """Returns the median window of the work reports: how long a unit of work takes, and how precisely it is timed.
+
+    The first report of each leadership is left out, because its window includes the wait for the lease. Returns 0 if
+    that leaves none.
+    """
+    windows_ns: list[int] = [
+        report.value.window_ns for leadership in leaderships(table) for report in leadership.work_reports[1:]
+    ]
+    return statistics.median_low(windows_ns or [0])
+
+
 def has_moved(table: Table) -> bool:
     """Returns True if at least two different candidates worked as leader before the final shutdown."""
     return (
@@ -112,6 +126,11 @@ def has_moved(table: Table) -> bool:
         )
         > 1
     )
+
+
+def why_untested(table: Table) -> str | None:
+    """Returns `NEVER_MOVED` if the default faults never changed the leader, or else None."""
+    return NEVER_MOVED if table.run.default_faults and not has_moved(table) else None
 
 
 def leaderships_of(lease: LeaseTerms, ops: Sequence[Op]) -> list[CandidateLeadership]:

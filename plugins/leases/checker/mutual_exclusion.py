@@ -20,11 +20,12 @@ These cases neither prove an overlap nor rule one out, so they make the guarante
 3.  Overlaps that only short stalls explain follow each other within a lease, for more than half a lease in total. They
     may be one long overlap.
 4.  A leadership is `unclear`, or no leadership in the run certainly lasted for any length of time.
+
+A leadership with a single ACT line can never overlap in this sense. `simultaneous_wins` warns about some of those.
 """
 
 from __future__ import annotations
 
-import statistics
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -46,13 +47,14 @@ from onethrone.checker.model.results import (
 from onethrone.checker.model.wording import GuaranteeSummary
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations.findings import Findings
-from onethrone.plugins.leases.checker.allowances import ALLOWANCES, LeaseAllowance, allowance_for
+from onethrone.plugins.leases.checker import overlap_causes, simultaneous_wins
+from onethrone.plugins.leases.checker.allowances import ALLOWANCES, LeaseAllowance, allowance_for, wall_clock_faults
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 from onethrone.plugins.leases.checker.leaderships import (
-    NEVER_MOVED,
     CandidateLeadership,
-    has_moved,
     leaderships,
+    usual_pace_ns,
+    why_untested,
     working,
 )
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
@@ -63,19 +65,10 @@ LINE_DELAY_NS = 200_000_000
 
 BROKEN_UP = Reason("uncertain", "short stalls explain each overlap, but together they may be one long overlap")
 TURNS_UNCLEAR = "turns-unclear"
-FENCING_ADVICE = (
-    "No lease can prevent this. Use fencing tokens: make the protected resource reject work from an old leader, "
-    "and print the token in each ACT line"
+WALL_CLOCK_ONLY = (
+    "changed only the candidates' wall clocks, which Go's timers and Java's System.nanoTime ignore; "
+    'to test drift, write a schedule with mode = "monotonic"'
 )
-STORE_FAILOVER_ADVICE = (
-    "A primary does not pass all its locks on to its replicas, so your program cannot prevent this. Make the work safe "
-    "to run twice, or keep the lock in a service that replicates by consensus, such as etcd"
-)
-CLOCK_ADVICE = (
-    "Measure the lease with a monotonic clock, because the wall clock can jump. If your program already does, "
-    "use fencing tokens: make the protected resource reject work from an old leader"
-)
-_ADVICE = {"store-failover": STORE_FAILOVER_ADVICE, "clock": CLOCK_ADVICE}
 HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at least three times while you hold it"
 
 
@@ -133,7 +126,7 @@ def _pairs(leaderships: Sequence[CandidateLeadership]) -> Iterator[Overlap]:
 def check(table: Table) -> Result:
     """Checks that no two candidates worked at once.
 
-    An overlap that no lease could prevent is a warning, or only a statistic if fencing tokens make it harmless.
+    An overlap that a fault explains is a warning, or only a statistic if fencing tokens make it harmless.
     """
     lease, findings = lease_of(table), Findings(table, GUARANTEE.name, rests_on_timing=True)
     turns, limits = _uncertainty_about_turns(table), []
@@ -151,11 +144,12 @@ def check(table: Table) -> Result:
         if _is_fenced(table, overlap):
             findings.add_statistic(finding)
         else:
-            finding.advice = _ADVICE.get(allowance.explained_by, FENCING_ADVICE)
+            finding.advice = overlap_causes.advice(finding)
             findings.append(finding, (), is_tolerated=True)
     late_work_reports = () if findings.count > len(limits) else _uncertainties_about_late_reports(table)
     reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
-    return findings.result(_stats(table, limits), reasons, None if has_moved(table) else NEVER_MOVED)
+    simultaneous_wins.report(table, findings)
+    return findings.result(_stats(table, limits), reasons, why_untested(table))
 
 
 def _is_fenced(table: Table, overlap: Overlap) -> bool:
@@ -182,8 +176,10 @@ def _stats(table: Table, limits: Sequence[ViolationRecord]) -> dict[str, float]:
     }
     if limits:
         stats |= {"limits": len(limits), "longest_limit_s": max(limit.numbers["overlap_s"] for limit in limits)}
-    if (pace_ns := _usual_window_ns(leaderships(table))) > lease_of(table).pace_ns:
+    if (pace_ns := usual_pace_ns(table)) > lease_of(table).pace_ns:
         stats["slow_pace_s"] = seconds(pace_ns)
+    if count := wall_clock_faults(table):
+        stats["wall_clock_faults"] = count
     return stats
 
 
@@ -283,17 +279,6 @@ def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
             yield Reason("late-work-report", f"{seen}, and no pause or stall explains it. {advice}", hosts)
 
 
-def _usual_window_ns(leaderships: Sequence[CandidateLeadership]) -> int:
-    """Returns the median window of the work reports, which is how precisely work can be timed.
-
-    The first report of each leadership is left out, because its window includes the wait for the lease.
-    """
-    windows_ns: list[int] = [
-        report.value.window_ns for leadership in leaderships for report in leadership.work_reports[1:]
-    ]
-    return statistics.median_low(windows_ns or [0])
-
-
 def _spans(table: Table, overlap: Overlap) -> list[Span]:
     """Returns the parts of an overlap in which both candidates worked. A single report gives a zero-length span."""
     since, until = overlap.since, overlap.until
@@ -312,23 +297,24 @@ def _describe(table: Table, overlap: Overlap, allowance: LeaseAllowance, finding
     spans, allowance_s = _spans(table, overlap), seconds(allowance.covered_ns)
     names = [f"{leadership.host} (leading since {seconds(leadership.begun)} s)" for leadership in (older, newer)]
     message = _describe_overlap(names, names[1], spans)
-    if allowance.explained_by is not None:
-        message += f" because {ALLOWANCES[allowance.explained_by]}"
-    elif allowance_s:
-        message += ", which is longer than the faults explain"
-    if failover := _store_failover_before(table, overlap):
-        message += f" ({failover})"
-    disrupted = table.when("isolated", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
-    if overlap.may_be_turns and not (lease_of(table).probed or allowance.explained_by or disrupted):
-        message += " (if they are just taking turns, print LEAD before each turn)"
     ops = [older.work_reports[0].index, newer.work_reports[0].index, older.work_reports[-1].index]
     finding = findings.new(
         OVERLAP, message, ops, overlap.hosts, overlap.since, overlap_s=_length_s(spans), allowance_s=allowance_s
     )
-    if failover:
-        finding.numbers["store_failover_s"] = seconds(failover.time)
     finding.since, finding.until, finding.spans = overlap.since, overlap.until, spans
     finding.leader, finding.explained_by = newer.host, allowance.explained_by
+    overlap_causes.add_evidence(table, finding)
+
+    if cause := overlap_causes.cause(finding):
+        finding.message += f" because {cause}"
+    elif allowance_s:
+        finding.message += ", which is longer than the faults explain"
+    if failover := _store_failover_before(table, overlap):
+        finding.message += f" ({failover})"
+        finding.numbers["store_failover_s"] = seconds(failover.time)
+    disrupted = table.when("isolated", "down", of=frozenset(overlap.hosts)).may.touches(older.begun, overlap.since)
+    if overlap.may_be_turns and not (lease_of(table).probed or allowance.explained_by or disrupted):
+        finding.message += " (if they are just taking turns, print LEAD before each turn)"
     return finding
 
 
@@ -401,7 +387,7 @@ def _held(summary: GuaranteeSummary) -> str:
     stats = summary.result.stats
     leaderships = plural(stats["tenures"], "leadership period")
     if "limits" in stats:
-        return f"{leaderships} overlapped only where no lease can prevent it"
+        return f"{leaderships} overlapped only where a fault explains it"
     if stats["overlaps"]:
         return f"{leaderships} overlapped only within the tolerance"
     return f"no two candidates were leader at the same time ({leaderships})"
@@ -409,22 +395,23 @@ def _held(summary: GuaranteeSummary) -> str:
 
 def _because(overlap: ViolationRecord) -> str:
     """Returns a clause such as " because a candidate was paused", or "" if the overlap has no known cause."""
-    if overlap.explained_by in ALLOWANCES:
-        return f" because {ALLOWANCES[overlap.explained_by]}"
+    if cause := overlap_causes.cause(overlap):
+        return f" because {cause}"
     return " after the lock service failed over" if "store_failover_s" in overlap.numbers else ""
 
 
 def _describe_fenced(summary: GuaranteeSummary) -> str:
-    """Describes the overlaps that no lease could have prevented but fencing tokens make harmless, or returns ""."""
+    """Describes the overlaps that a fault explains and that fencing tokens make harmless, or returns ""."""
     if not (overlaps := [finding for finding in summary.result.noted if finding.level == "statistic"]):
         return ""
     longest, tokens = max(overlaps, key=OVERLAP.extent), summary.results["fencing-tokens"]
     fenced = tokens.stats.get("fenced_work_reports") if tokens.valid is True else None
     rejected = f": it would have rejected {plural(fenced, 'late operation')}" if fenced else ""
+    avoidable = overlap_causes.deadline_advice(longest)
     return (
         f"{_impact(longest)}{_because(longest)}"
-        f"{f' (one of {len(overlaps)} such overlaps)' if len(overlaps) > 1 else ''}. No lease can prevent this. "
-        f"Make the protected resource check the fencing token{rejected}."
+        f"{f' (one of {len(overlaps)} such overlaps)' if len(overlaps) > 1 else ''}. "
+        f"Make the protected resource check the fencing token{rejected}.{f' {avoidable}.' if avoidable else ''}"
     )
 
 
@@ -435,10 +422,16 @@ def _describe_slow_pace(summary: GuaranteeSummary) -> str:
     return f"ACT lines were {pace_s:.1f} s apart, so an overlap of up to {2 * pace_s:.1f} s could go unnoticed."
 
 
+def _remark(summary: GuaranteeSummary) -> str:
+    """Returns the sentences about harmless overlaps, and about what the run could not have noticed."""
+    clocks = f"The clock faults {WALL_CLOCK_ONLY}." if "wall_clock_faults" in summary.result.stats else ""
+    return " ".join(filter(None, (_describe_fenced(summary), _describe_slow_pace(summary), clocks)))
+
+
 OVERLAP = ViolationType(
     code="overlap",
     shown_as="split",
-    why_harmless="Two leaders that no lease can prevent. Harmless if the protected resource checks the fencing tokens.",
+    why_harmless="Two leaders that a fault explains. Harmless if the protected resource checks the fencing tokens.",
     severity="critical",
     title="two candidates were leader at the same time",
     impact=lambda phrases: _impact(phrases.worst) + _because(phrases.worst),
@@ -454,18 +447,19 @@ GUARANTEE = Guarantee(
     check=check,
     rank=200,
     election=THROUGH_LEASE,
-    violation_types=(OVERLAP,),
+    violation_types=(OVERLAP, simultaneous_wins.SIMULTANEOUS_WIN),
     stat_labels={
         "work_reports": "ACT lines",
         "tenures": "leadership periods",
         "overlaps": "overlaps between two leaders",
         "longest_overlap_s": "longest overlap, including any that is allowed",
         "slow_pace_s": "typical time between ACT lines",
-        "limits": "overlaps that no lease can prevent",
-        "longest_limit_s": "longest overlap that no lease can prevent",
+        "limits": "overlaps that a fault explains",
+        "longest_limit_s": "longest overlap that a fault explains",
+        "wall_clock_faults": "clock faults that changed only a candidate's wall clock",
     },
     condition="two leaders at once",
     held=_held,
     unharmed=lambda summary: "" if summary.result.findings else "No two candidates were leader at the same time.",
-    remark=lambda summary: f"{_describe_fenced(summary)} {_describe_slow_pace(summary)}".strip(),
+    remark=_remark,
 )

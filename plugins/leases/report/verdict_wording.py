@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from onethrone.checker.text.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.checker.violations.impact import impact_of
-from onethrone.harness.report.wording import ReleaseOption, VerdictWording
+from onethrone.harness.report.wording import ReleaseOption, TerminalRow, VerdictWording
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.leases.checker.checks import allowed_overlaps
+from onethrone.plugins.leases.checker.mutual_exclusion import WALL_CLOCK_ONLY
 from onethrone.plugins.leases.checker.run_part import libraries_of
 
 _LONG_FAULT = "Run the test for longer, or use a shorter lease."
@@ -71,10 +72,17 @@ def wording(verdict: Verdict) -> VerdictWording:
     """Words the advice in terms of candidates, and mentions harmless overlaps."""
     return VerdictWording(
         explanations=_EXPLANATIONS,
+        rows=list(_clock_rows(verdict)),
         further_impact=list(_fenced_overlaps(verdict)),
         tested=list(_store_failovers(verdict)),
         release_option=_release_option,
     )
+
+
+def _clock_rows(verdict: Verdict) -> Iterator[TerminalRow]:
+    """Yields a row that says which clock was changed, if a reader could overrate the run's clock faults."""
+    if any("wall_clock_faults" in result.stats for result in verdict.results):
+        yield TerminalRow("Clocks", [f"The faults {WALL_CLOCK_ONLY}."], before="Not tested")
 
 
 def _fenced_overlaps(verdict: Verdict) -> Iterator[str]:

@@ -72,8 +72,26 @@ def test_a_passing_run_says_what_slow_work_reports_could_hide(tmp_path: Path, pa
     assert ("unnoticed" in verdict.summary) == warned
 
 
-def test_dead_waiting_candidates_blame_nobody_and_test_nothing(verdict_of: VerdictOf) -> None:
+DEFAULT_FAULTS = {"default_faults": True}
+
+
+@pytest.mark.parametrize("token", [None, 7])
+def test_chosen_faults_need_not_cause_a_failover(token: int | None, tmp_path: Path) -> None:
     builder = LeaseHistoryBuilder()
+    builder.works("n2", 1, 60, token)
+    builder.isolate("n2", 10, 12)
+    verdict = builder.finish(60).check(tmp_path)
+    assert (verdict.valid, "no failover was tested" in verdict.headline) == (True, True)
+
+
+def test_chosen_faults_do_not_pass_candidates_that_never_work(verdict_of: VerdictOf) -> None:
+    builder = LeaseHistoryBuilder()
+    builder.isolate("n2", 5, 7)
+    assert verdict_of(builder.finish(10)).startswith("inconclusive: no-leader-ever")
+
+
+def test_dead_waiting_candidates_blame_nobody_and_test_nothing(verdict_of: VerdictOf) -> None:
+    builder = LeaseHistoryBuilder(run=DEFAULT_FAULTS)
     builder.works("n2", 1, 60)
     builder.kill("n3", 10, 30)
     builder.kill("n4", 10, 30)
@@ -81,7 +99,7 @@ def test_dead_waiting_candidates_blame_nobody_and_test_nothing(verdict_of: Verdi
 
 
 def test_a_handover_while_the_run_ends_is_no_move(verdict_of: VerdictOf) -> None:
-    builder = LeaseHistoryBuilder()
+    builder = LeaseHistoryBuilder(run=DEFAULT_FAULTS)
     builder.works("n2", 1, 60)
     builder.kill("n4", 10, 30)
     builder.works("n3", 60.2, 60.8)
@@ -91,10 +109,10 @@ def test_a_handover_while_the_run_ends_is_no_move(verdict_of: VerdictOf) -> None
 @pytest.mark.parametrize(("length_s", "stops_at", "expected"), [
     (9, 17, "inconclusive: no-long-fault"), (11, 17, "passed"), (9, 25, "overlap"),
 ])  # fmt: skip
-def test_some_fault_has_to_outlast_the_lease(
+def test_some_default_fault_has_to_outlast_the_lease(
     length_s: float, stops_at: float, expected: str, verdict_of: VerdictOf
 ) -> None:
-    builder = LeaseHistoryBuilder()
+    builder = LeaseHistoryBuilder(run=DEFAULT_FAULTS)
     builder.works("n2", 1, stops_at)
     builder.isolate("n2", 10, 10 + length_s)
     builder.works("n3", 20, 60)
@@ -590,13 +608,6 @@ def test_a_wrong_clock_is_allowed_for(
     builder = handover(stops_at)
     builder.effect("clock", [{"clock": [host]}], 12, 30, runs_ordinarily=jump, size={"delay_s": 60})
     assert verdict_of(builder) == expected
-
-
-def test_an_overlap_after_a_clock_step_advises_a_monotonic_clock(tmp_path: Path) -> None:
-    builder = handover(25)
-    builder.effect("clock", [{"clock": ["n2"]}], 12, 30, size={"delay_s": 60})
-    findings = [finding for result in builder.check(tmp_path).results for finding in result.findings]
-    assert ["monotonic clock" in finding.advice for finding in findings if finding.code == "overlap"] == [True]
 
 
 @pytest.mark.parametrize(("host", "size", "stops_at", "expected"), [

@@ -1,0 +1,121 @@
+"""Finds candidates that won the lease at the same moment, although one of them then worked only once.
+
+A single ACT line proves no overlap, because the candidate may have released the lock right after it. Yet one unit of
+work can do damage, so this pattern is a warning, and never a failure:
+
+    n3   waits, and its session expires .............. ACT  exits
+    n4   waits, and its session expires ............... ACT  exits, or works on
+                                                       |-| less than half a unit of work
+
+Correct programs can print the same lines, so there is no warning in these cases:
+
+1.  The program takes turns: at some time in the run, a leader gave up the lease although no fault had touched it or the
+    lock service since it began to wait. Then a very short turn is nothing unusual.
+2.  A fault or the end of the run stopped the candidate that worked only once. It may have released the lock.
+3.  The work is observed by a probe, which times it too coarsely.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from onethrone.checker.facts.intervals import Intervals
+from onethrone.checker.facts.table import Table, derived, last_until
+from onethrone.checker.interface import ViolationType
+from onethrone.checker.model.levels import ALWAYS_WARNING
+from onethrone.checker.model.results import format_duration, seconds
+from onethrone.checker.text.plural import join_with_and
+from onethrone.checker.violations.findings import Findings
+from onethrone.plugins.leases.checker.candidates import lease_of
+from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, leaderships, usual_pace_ns
+
+APART_MAX_NS = 100_000_000
+"""Wins that are further apart than this are never simultaneous, however slowly the candidates work."""
+
+_ADVICE = (
+    "Both probably believed that they held the lease. After your program acquires the lease, make it confirm that its "
+    "session is still alive before it does any work"
+)
+
+
+def report(table: Table, findings: Findings) -> None:
+    """Adds a warning to `findings` for each pair of simultaneous wins."""
+    pairs = list(_simultaneous_wins(table))
+    if not pairs or _takes_turns(table):
+        return
+    for first, second in pairs:
+        wins, hosts = (first.work_reports[0], second.work_reports[0]), sorted((first.host, second.host))
+        apart_s = seconds(abs(wins[1].time - wins[0].time))
+        once = sorted(one.host for one in (first, second) if len(one.work_reports) == 1)
+        message = (
+            f"{join_with_and(hosts)} both started working as leader at {seconds(wins[0].time)} s, within "
+            f"{format_duration(max(apart_s, 0.001))} of each other, and {join_with_and(once)} worked only once"
+        )
+        finding = findings.new(
+            SIMULTANEOUS_WIN, message, [win.index for win in wins], hosts, wins[0].time, apart_s=apart_s
+        )
+        finding.since, finding.until = sorted(win.time for win in wins)
+        finding.advice = _ADVICE
+        findings.append(finding, ("presence", "absence"), is_tolerated=True)
+
+
+def _simultaneous_wins(table: Table) -> Iterator[tuple[CandidateLeadership, CandidateLeadership]]:
+    """Yields consecutive leaderships of different hosts that began together, and of which one ended at once."""
+    if lease_of(table).probed:
+        return
+    apart_max_ns = min(APART_MAX_NS, usual_pace_ns(table) // 2)
+    for first, second in pairwise(leaderships(table)):
+        wins = (first.work_reports[0], second.work_reports[0])
+        apart_ns = max(win.latest for win in wins) - min(win.earliest for win in wins)
+        is_together = first.host != second.host and apart_ns < apart_max_ns
+        if is_together and (_gave_up_at_once(table, first) or _gave_up_at_once(table, second)):
+            yield first, second
+
+
+def _gave_up_at_once(table: Table, leadership: CandidateLeadership) -> bool:
+    """Returns True if a leadership has a single work report, and Onethrone did not end it."""
+    first, *others = leadership.work_reports
+    until = first.latest + usual_pace_ns(table)
+    if others or first.value.folded or until >= table.shutdown_at:
+        return False
+    # A fault that ended before the report, such as a restart, did not stop the candidate.
+    return not table.when("down", "stopping", of=leadership.host).may.touches(first.latest, until)
+
+
+def _takes_turns(table: Table) -> bool:
+    """Returns True if some leader gave up the lease, although no fault can have cost it the lease."""
+    last_work: dict[str, int] = {}
+    for leadership, following in pairwise(leaderships(table)):
+        host = leadership.host
+        started = last_until(table.by_host("started")[host], leadership.begun)
+        waits_since = max(last_work.get(host, 0), started.time if started else 0)
+        last_work[host] = leadership.work_reports[-1].time
+        has_given_up = leadership.lasted <= following.begun < table.shutdown_at
+        if has_given_up and not _faults_on(table, host).touches(waits_since, following.begun):
+            return True
+    return False
+
+
+@derived
+def _faults_on(table: Table, candidate: str) -> Intervals:
+    """Returns when a fault may have affected this candidate or the lock service, but not only other candidates."""
+    hosts = {candidate, *table.run.voters}
+    return Intervals(
+        (fault.since, fault.until)
+        for fault in table.faults
+        if any(fact.host in hosts and (not fact.peer or fact.peer in hosts) for fact in fault.effects)
+    )
+
+
+SIMULTANEOUS_WIN = ViolationType(
+    code="simultaneous-win",
+    severity="high",
+    title="two candidates won the lease at the same moment, and one worked only once",
+    impact=lambda phrases: (
+        f"{join_with_and(phrases.worst.servers)} both started working as leader within "
+        f"{format_duration(max(phrases.worst.numbers['apart_s'], 0.001))} of each other"
+    ),
+    levels=ALWAYS_WARNING,
+    needs_whole_run=True,
+)

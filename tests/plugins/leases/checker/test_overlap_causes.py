@@ -1,0 +1,87 @@
+"""What a run says about an overlap that a fault explains. The lease is 10 s, and a unit of work takes 0.2 s."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.verdict import Verdict
+from onethrone.plugins.leases.checker.checks import allowed_overlaps
+from onethrone.plugins.leases.report.verdict_wording import wording
+from tests.checker.lease_builder import LeaseHistoryBuilder, handover
+
+
+def paused_until_30(stops_at: float, tmp_path: Path, tokens: tuple[int | None, int | None] = (None, None)) -> Verdict:
+    builder = LeaseHistoryBuilder()
+    builder.works("n2", 1, 10, tokens[0], lead=True)
+    builder.pause("n2", 10, 30)
+    builder.works("n3", 21, 60, tokens[1], lead=True)
+    builder.works("n2", 30.1, stops_at, tokens[0])
+    return builder.finish(60).check(tmp_path)
+
+
+def with_clock(tmp_path: Path, host: str, size: dict[str, float], **evidence: Any) -> Verdict:
+    """n2 works for 2 s too long, and the clock of `host` is wrong from 12 s on."""
+    builder = handover(22.2)
+    builder.effect("clock", [{"clock": [host]}], 12, 30, size=size, evidence={host: evidence})
+    return builder.check(tmp_path)
+
+
+def only_overlap(verdict: Verdict) -> ViolationRecord:
+    (overlap,) = allowed_overlaps(verdict)
+    return overlap
+
+
+@pytest.mark.parametrize("stops_at", [30.3, 30.5])
+def test_one_unit_of_work_after_a_pause_needs_fencing(stops_at: float, tmp_path: Path) -> None:
+    advice = only_overlap(paused_until_30(stops_at, tmp_path)).advice
+    assert ("about one unit of work" in advice, "Before each unit" in advice) == (True, False)
+
+
+@pytest.mark.parametrize(("stops_at", "units"), [(30.7, 2), (33.3, 15)])
+def test_more_work_after_a_pause_needs_a_check_of_the_deadline(stops_at: float, units: int, tmp_path: Path) -> None:
+    overlap = only_overlap(paused_until_30(stops_at, tmp_path))
+    assert overlap.level == "warning"
+    assert f"about {units} more units of work" in overlap.advice
+    assert ("Before each unit" in overlap.advice, "No lease can" in overlap.advice) == (True, False)
+
+
+@pytest.mark.parametrize(("stops_at", "is_avoidable"), [(30.5, False), (33.3, True)])
+def test_fenced_work_gets_the_same_advice(stops_at: float, is_avoidable: bool, tmp_path: Path) -> None:
+    verdict = paused_until_30(stops_at, tmp_path, tokens=(1, 2))
+    assert (verdict.outcome, "Before each unit" in verdict.summary) == ("passed", is_avoidable)
+
+
+def test_an_overlap_after_a_step_of_the_wall_clock_advises_a_monotonic_clock(tmp_path: Path) -> None:
+    overlap = only_overlap(with_clock(tmp_path, "n2", {"delay_s": 30}, mode="wall", rate=1.0))
+    assert overlap.message.endswith("because a wall clock was off by up to 30.0 s")
+    assert overlap.advice.startswith("Measure the lease with a monotonic clock")
+
+
+def test_an_overlap_after_monotonic_drift_is_a_warning_that_gives_the_drift(tmp_path: Path) -> None:
+    verdict = with_clock(tmp_path, "n2", {"drift": 0.5}, mode="monotonic", rate=0.4991)
+    assert verdict.outcome == "warnings"
+    assert "a monotonic clock ran at 0.5x speed, and drifted by up to 5.0 s" in verdict.summary
+    assert "margin" in only_overlap(verdict).advice
+
+
+@pytest.mark.parametrize(
+    ("host", "evidence", "is_said"),
+    [
+        ("n2", {"mode": "wall"}, True),
+        ("n2", {"backend": "vdso"}, True),  # from before the mode was recorded
+        ("n2", {"mode": "monotonic"}, False),
+        ("n1", {"mode": "monotonic"}, False),
+    ],
+)
+def test_the_result_says_if_only_wall_clocks_were_changed(
+    host: str, evidence: dict[str, str], is_said: bool, tmp_path: Path
+) -> None:
+    verdict = with_clock(tmp_path, host, {"delay_s": 30}, **evidence)
+    assert (
+        "only the candidates' wall clocks" in verdict.summary if is_said else "System.nanoTime" not in verdict.summary
+    )
+    assert [row.label for row in wording(verdict).rows] == ["Clocks"] * is_said
