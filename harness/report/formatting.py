@@ -18,8 +18,6 @@ _S = 1_000 * _MS
 
 QUOTE_MAX = 160
 """Maximum length of a quoted server or client message, in characters."""
-QUOTE_MIN = 60
-"""A message is never cut to fewer characters than this just to end it at a better place."""
 
 _CONTROL = {"Cc", "Cf", "Cs", "Zl", "Zp"}
 
@@ -40,18 +38,21 @@ def truncate(text: str, length_max: int, ending: str = " ...") -> str:
 
 
 def in_quotes(text: str, length_max: int = QUOTE_MAX) -> str:
-    """Returns the text in double quotes, on one line and truncated to at most `length_max` characters.
+    """Returns the text in double quotes, on one line, and with at most `length_max` of its characters.
 
-    If enough text remains, the cut moves back so that it splits neither a word nor a quotation within the text.
+    A longer text loses its middle, because an error message begins with what failed and usually ends with the cause.
+
+    >>> in_quotes("cannot renew the lease: Put https://n1:6443/apis/leases/example: connection refused", 50)
+    '"cannot renew the lease: ... connection refused"'
     """
     text = " ".join(text.split())
     if len(text) <= length_max:
         return f'"{text}"'
-    end = text.rfind(" ", QUOTE_MIN, length_max + 1)
-    kept = text[:end] if end >= 0 else text[:length_max]
-    if kept.count('"') % 2 == 1 and kept.rindex('"') >= QUOTE_MIN:
-        kept = kept[: kept.rindex('"')].rstrip(" (")
-    return f'"{kept} ..."'
+    half = length_max // 2
+    # Each part ends between two words, unless it lies within a single word.
+    head = text[: half + 1].rpartition(" ")[0] or text[:half]
+    tail = text[-half - 1 :].partition(" ")[2] or text[-half:]
+    return f'"{head} ... {tail}"'
 
 
 def sentence(clause: str, hosts: Iterable[str]) -> str:

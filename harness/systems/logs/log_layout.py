@@ -64,7 +64,7 @@ _JSON_TIME = re.compile(rb'"(ts|time|@?timestamp|\$date|at|host_time)": ?(?:"([^
 _MONOTONIC_FIELDS = (b"at", b"host_time")
 """The fields in which Onethrone's own test servers report their host's monotonic time, in nanoseconds."""
 
-_AFTER_PREFIX = re.compile(rb"(?:Z|[+-]\d\d:?\d\d)?[\]:|\"]* *(?:\[.{0,200}?\] - |- )?")
+_AFTER_PREFIX = re.compile(rb"(?:Z|[+-]\d\d:?\d\d)?[\]:|\"]* *(?:\[.{0,200}?\] - |- |\d+ \S+:\d+\] )?")
 _MESSAGE_FIELDS = ("msg", "message", "@message")
 _PREFIX_FIELDS = {"ts", "time", "timestamp", "@timestamp", "t", "at", "host_time", "level", "@level", "s", "caller"}
 

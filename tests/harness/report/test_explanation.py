@@ -301,8 +301,9 @@ def test_a_one_way_partition_isolates_nobody() -> None:
     assert not describe_isolation(InjectedFault("f1", "partition", 0, links={"n1": ["n2", "n3"]}))
 
 
-def test_a_long_quote_ends_between_words() -> None:
-    assert in_quotes("word\n" * 30, 72) == f'"{"word " * 14}..."'
+def test_a_long_quote_keeps_its_first_and_last_words() -> None:
+    assert in_quotes("failed: " + "word\n" * 30 + "refused", 32) == '"failed: word ... word refused"'
+    assert in_quotes("a" * 30 + "b" * 30, 8) == '"aaaa ... bbbb"'
 
 
 @pytest.mark.parametrize(("error", "is_unclear"), [("timed out", True), ("not the leader", False)])

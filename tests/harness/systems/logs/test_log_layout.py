@@ -69,3 +69,7 @@ def test_no_line_makes_a_pattern_slow(unit: str) -> None:
         log_layout.is_continuation(line.encode())
         log_layout.message(line)
     assert time.process_time() - began < 0.2
+
+
+def test_a_klog_message_has_no_process_id_or_source_line() -> None:
+    assert log_layout.message('E0104 01:44:06.021883     120 lock.go:473] "Failed" err="EOF"') == '"Failed" err="EOF"'
