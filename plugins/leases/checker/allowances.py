@@ -34,6 +34,7 @@ Example: the lease and the grace period are 15 s. A is paused from 0 to 25 s, an
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -98,7 +99,7 @@ class ClockSkew(NamedTuple):
     is_monotonic: bool
     """Whether it skewed a monotonic clock too, and not only wall clocks."""
     rate: float | None
-    """The clock's measured seconds per real second, or None if it did not drift or was not measured."""
+    """The clock's seconds per real second, or None if it did not drift or was not measured."""
 
     def error_ns(self, time: int) -> int:
         """Returns the most that a clock can have gained or lost by `time`, or `FOREVER` if the size is unknown."""
@@ -285,8 +286,9 @@ def _clock_skew(table: Table, fault: RecordedFault, hosts: frozenset[str]) -> Cl
     # A fault on several hosts can have a different mode on each, and a candidate's is the one that users ask about.
     deciding = hosts.difference(table.run.voters) or hosts
     is_monotonic = any(readings.get(host, {}).get("mode") == "monotonic" for host in deciding)
-    rates = [round(own["rate"], 2) for own in readings.values() if isinstance(own.get("rate"), int | float)]
-    rate = rates[0] if rates and size and size.drift else None
+    rates = [own["rate"] for own in readings.values() if isinstance(own.get("rate"), int | float)]
+    # The size is exact, but only the measured rate tells a slow clock from a fast one.
+    rate = round(1 + math.copysign(size.drift, rates[0] - 1), 3) if rates and size and size.drift else None
     return ClockSkew(hosts, fault.since, fault.until, size, bool(fault.started and size), is_monotonic, rate)
 
 

@@ -62,7 +62,7 @@ def test_an_overlap_after_a_step_of_the_wall_clock_advises_a_monotonic_clock(tmp
 
 
 def test_an_overlap_after_monotonic_drift_is_a_warning_that_gives_the_drift(tmp_path: Path) -> None:
-    verdict = with_clock(tmp_path, "n2", {"drift": 0.5}, mode="monotonic", rate=0.4991)
+    verdict = with_clock(tmp_path, "n2", {"drift": 0.5}, mode="monotonic", rate=0.4891)
     assert verdict.outcome == "warnings"
     assert "a monotonic clock ran at 0.5x speed, and drifted by up to 5.0 s" in verdict.summary
     assert "margin" in only_overlap(verdict).advice
