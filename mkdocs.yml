@@ -93,6 +93,8 @@ nav:
       - upstream/aiozk-lost-watch.md
       - upstream/etcd3-failed-campaign.md
       - upstream/redis-semaphore-unreachable.md
+      - upstream/client-go-release-on-cancel.md
+      - upstream/etcd-expired-campaign.md
   - The built-in test server:
       - node/simulation.md
       - node/bugs.md

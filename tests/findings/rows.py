@@ -143,6 +143,11 @@ def revoked_lease(run: Run) -> bool:
     return any("my lease is gone" in error.signature for error in run.verdict.reported_errors)
 
 
+def elected_without_key(run: Run) -> bool:
+    """`Campaign` returned nil to a candidate whose key etcd had already deleted."""
+    return run.logged("elected without a key") > 0
+
+
 def late_heartbeats(run: Run) -> bool:
     """etcd's leader blamed its disk for late heartbeats, and another one was elected."""
     return bool(run.logged("leader is overloaded likely from slow disk")) and run.logged("became leader at term") > 1
@@ -234,6 +239,8 @@ FINDINGS: dict[str, Finding] = {
     "tooz-expired": Finding(overlap),
     "etcd3-waiter": Finding(overlap),
     "semaphore-partition": Finding(overlap),
+    "client-go-release": Finding(overlap),
+    "etcd-campaign": Finding(elected_without_key),
     "aiozk-watch": Finding(failover_timeout),
     "etcd-hung-sync": Finding(revoked_lease, without="disk-slow"),
     "etcd-slow-disk": Finding(late_heartbeats, without="disk-slow", cure="--set election_ms=5000"),
