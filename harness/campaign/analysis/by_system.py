@@ -116,6 +116,12 @@ class SystemFailure(NamedTuple):
         return next((group.id for group in self.own_groups), "")
 
     @property
+    def probes(self) -> set[str]:
+        """The probes during which this system's runs had the failure."""
+        seen = (each for group in self.groups for target, each in group.occurrences.items() if target in self.targets)
+        return {probe for each in seen for probe in each.probes}
+
+    @property
     def beginning(self) -> str:
         """The title of its first run's first violation."""
         return _title(self.first.signature.guarantee, self.first.signature.code, self.first)

@@ -47,6 +47,8 @@ class Occurrences(msgspec.Struct):
     """Code of a violation -> number of these runs that had one."""
     without_first: int = 0
     """Number of these runs that had only later violations of the group (see `add_reproduced`)."""
+    probes: list[str] = []
+    """The distinct probes during which these runs failed."""
 
 
 class FailureGroup(msgspec.Struct):
@@ -185,6 +187,8 @@ def _add_occurrence(seen: Occurrences, failure: Failure) -> None:
     """
     seen.runs += 1
     add_counts(seen.impact, dict.fromkeys(failure.codes, 1))
+    if failure.probe and failure.probe not in seen.probes:
+        seen.probes.append(failure.probe)
     # A run without a folder must not hide a later one that can be opened.
     alike = [earlier for earlier in seen.notable if bool(earlier.folder) == bool(failure.folder)]
     if not alike or set(failure.codes).difference(*(earlier.codes for earlier in alike)):

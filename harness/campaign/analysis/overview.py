@@ -33,7 +33,7 @@ class OverviewCounts(NamedTuple):
         discarded: The runs that were discarded. Such a run also counts as inconclusive, until a rerun replaces it.
         failovers: The failovers in those runs, with or without a deadline. None if no run recorded the number.
         faults: The faults that took effect.
-        probes: The distinct single faults whose probe was completed, each on one role (`probe_table`).
+        probes: The distinct single faults whose probe was completed or failed, each on one role (`probe_table`).
         scenarios: The distinct scenarios that produced their intended situation. A total adds up those of each system.
         pairs: The distinct pairs in which both faults took effect. A total adds up those of each system.
     """
@@ -109,6 +109,7 @@ class SystemOverview(NamedTuple):
     covered: Coverage
     possible_probes: frozenset[str]
     words: Vocabulary
+    failures: list[SystemFailure]
 
 
 def systems(totals: Totals, verdict: CampaignVerdict) -> list[SystemOverview]:
@@ -142,6 +143,8 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
             probes.update(totals.probes.get(variant.target, ()))
     possible = (possible | covered.pairs.keys()) & PAIRS.keys()  # another release may have had other pairs
     known_probes = frozenset(filter(probe_named, probes))
+    probed = {name for name, reach in covered.probes.items() if reach.reached}
+    probed.update(*(failure.probes for failure in failures))
     counts = OverviewCounts(
         runs=runs.completed,
         failed=runs.failed,
@@ -149,7 +152,7 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
         discarded=sum(totals.lost.by_target[variant.target] for variant in variants),
         failovers=covered.failovers,
         faults=covered.verified(),
-        probes=sum(1 for name, reach in covered.probes.items() if reach.reached and name in known_probes),
+        probes=len(probed & known_probes),
         all_probes=len(known_probes),
         scenarios=sum(1 for reach in covered.scenarios.values() if reach.reached),
         all_scenarios=len(covered.scenarios),
@@ -158,7 +161,9 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
     )
     worst = min(variants, key=lambda variant: _WORST_FIRST.index(variant.status))
     outcome = worst.outcome if len(variants) == 1 else _combined_outcome(worst, runs, failures)
-    return SystemOverview(worst.name, variants, worst.status, outcome, counts, covered, known_probes, runs.words)
+    return SystemOverview(
+        worst.name, variants, worst.status, outcome, counts, covered, known_probes, runs.words, failures
+    )
 
 
 def _combined_outcome(worst: SystemResult, runs: RunList, failures: list[SystemFailure]) -> str:

@@ -2,6 +2,7 @@
 
     Fault               leader     follower
     disk-full                2   incomplete      tried, but the probe never got to its end
+    disk-slow       failed: g1            1      a run had the failure g1 during that probe
     kill                     3            2      probed twice
     partition (split)  not yet                   blank: impossible on that role
 
@@ -14,18 +15,20 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.harness.campaign.analysis.by_system import SystemFailure
 from onethrone.harness.campaign.analysis.overview import SystemOverview
 from onethrone.nemesis import pairs, sweep
 
-ProbeState = Literal["probed", "incomplete", "not yet"]
+ProbeState = Literal["failed", "probed", "incomplete", "not yet"]
 
 EXPLANATION = (
     "After each single fault, a probe heals it, forces a failover that needs the affected server, restarts that "
     "server, and reads from it."
 )
 LEGEND = (
-    'A number counts the completed probes. "Incomplete" means that the fault had no effect, or that the run failed or '
-    "ended during the probe. A blank cell is impossible."
+    'A number counts the completed probes. "Failed" means that a run failed during that probe or the recovery from it, '
+    'though an earlier fault may be the cause. "Incomplete" means that the fault had no effect, or that the run ended '
+    "during the probe. A cell is blank if the fault cannot be injected on that role."
 )
 
 
@@ -33,16 +36,22 @@ class ProbeCell(NamedTuple):
     """How often one fault was probed on one role."""
 
     reach: Reach
+    failures: list[SystemFailure]
+    """The failures that began during this probe."""
 
     @property
     def state(self) -> ProbeState:
-        """Whether some attempt was completed, every attempt ended early, or there was none."""
+        """Whether some attempt failed, some attempt was completed, every attempt ended early, or there was none."""
+        if self.failures:
+            return "failed"
         if self.reach.reached:
             return "probed"
         return "incomplete" if self.reach.tried else "not yet"
 
     def __str__(self) -> str:
-        return f"{self.reach.reached:,}" if self.reach.reached else self.state
+        if names := ", ".join(failure.id for failure in self.failures if failure.id):
+            return f"failed: {names}"
+        return f"{self.reach.reached:,}" if self.state == "probed" else self.state
 
 
 class SingleFaultTable(NamedTuple):
@@ -64,10 +73,16 @@ class SingleFaultTable(NamedTuple):
 def probe_table(system: SystemOverview) -> SingleFaultTable:
     """Returns how often each possible fault was probed on each of a system's roles."""
     probes = filter(None, map(sweep.probe_named, system.possible_probes))
-    cells = {(each.fault, each.role): ProbeCell(system.covered.probes.get(each.name, Reach())) for each in probes}
+    cells = {(each.fault, each.role): _cell(system, each.name) for each in probes}
     roles = [role for role in sweep.ROLES if any(role == possible for _, possible in cells)]
     rows = {fault: [cells.get((fault, role)) for role in roles] for fault, _ in sorted(cells)}
     return SingleFaultTable([_role_label(system, role) for role in roles], rows)
+
+
+def _cell(system: SystemOverview, probe: str) -> ProbeCell:
+    """Returns the cell of the probe with this name."""
+    failures = [failure for failure in system.failures if probe in failure.probes]
+    return ProbeCell(system.covered.probes.get(probe, Reach()), failures)
 
 
 def _role_label(system: SystemOverview, role: str) -> str:

@@ -40,6 +40,8 @@ from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.history import Op, ordered, read
 from onethrone.checker.loading import load_readable
 from onethrone.checker.model.election_kinds import AMONG_SERVERS, ElectionKind
+from onethrone.checker.model.ledger import LOST_WRITE
+from onethrone.checker.model.results import ViolationRecord, span_of
 from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.jobs.extension import ElectionCounting, election_counting
 from onethrone.harness.campaign.journal import Amount, Measure
@@ -230,6 +232,20 @@ def _is_complete_probe(faults: list[InjectedFault]) -> bool:
     single, last = faults[0], faults[-1]
     is_restart = last is not single and last.counts and bool(last.takes_down)
     return single.counts and is_restart and set(last.targets) <= set(single.targets)
+
+
+def failed_probe(faults: Iterable[InjectedFault], violation: ViolationRecord) -> str:
+    """Returns the name of the last probe that started before the violation began, or "" if there is none.
+
+    A run's last probe includes the recovery after it. Lost writes belong to no probe: they show only at the end of
+    the run, whenever they were lost.
+    """
+    if violation.code == LOST_WRITE:
+        return ""
+    began, _ = span_of(violation)
+    earlier = [fault for fault in faults if fault.scenario and fault.requested is not None and fault.requested <= began]
+    name = earlier[-1].scenario.rpartition(".")[0] if earlier else ""
+    return name if probe_named(name) else ""
 
 
 def read_history(path: Path) -> Coverage:

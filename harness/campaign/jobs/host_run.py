@@ -50,6 +50,7 @@ from onethrone.harness.campaign.planning.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.planning.plan import read as read_plan
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.series import pool
 from onethrone.harness.runs.series.child import exit_reason
@@ -239,6 +240,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
             outcome.coverage.failovers = failovers.count_observed(verdict.election, verdict.results)
             for election in outcome.coverage.slowest:
                 election.run = outcome.folder
+        if outcome.failure and job.probes:
+            outcome.failure.probe = coverage.failed_probe(Timeline.of(read(run)).faults.values(), verdict.violations[0])
     if outcome.failure:
         outcome.failure.known_guarantee = next(iter(known_violations(run, verdict)), "")
     if not (run / "results.json").exists():

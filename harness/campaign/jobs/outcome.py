@@ -85,6 +85,8 @@ class Failure(msgspec.Struct, omit_defaults=True):
     words: Vocabulary = ZAB
     known_guarantee: str = ""
     """The violated guarantee in which an advisor recognized a known bug, if any (`harness.report.advisors`)."""
+    probe: str = ""
+    """The probe that the run was in when it failed (`coverage.failed_probe`), if any. It need not be the cause."""
 
     def guarantee_of(self, code: str) -> str | None:
         """Returns the built-in guarantee under which this run reports a code, or None if the code is not built in."""

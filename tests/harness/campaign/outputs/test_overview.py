@@ -147,6 +147,22 @@ def test_the_table_tells_probed_incomplete_untried_and_impossible_faults_apart(c
     ]
 
 
+def test_a_probe_during_which_a_run_failed_counts_as_probed_and_links_to_the_failure(tmp_path: Path) -> None:
+    runs = [with_pairs("etcd", "no-leader"), with_pairs("etcd-fast", "two-leaders"), with_pairs("pysyncobj")]
+    for (_, run), probe in zip(runs, ["disk-full-follower-probe", "kill-leader-probe"], strict=False):
+        assert run.failure is not None
+        run.failure.probe = probe
+    report.write(folder := counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS, *runs))
+    read, page = results.read(folder), (folder / "report.html").read_text()
+    expected = [["disk-full", "", "failed: g1"], ["kill", "failed: g2", "2"]]
+    assert table_rows(page, 'id="probes"')[1:] == expected
+    assert "| kill | failed: g2 | 2 |" in markdown.markdown(read).replace("\\", "")
+    assert re.findall(r'href="#(f\d)">failed: (g\d)', page) == [("f2", "g1"), ("f1", "g2")]
+    assert [failure.id for failure in read.verdict.failures] == ["g2", "g1"]
+    assert [system.counts.probes for system in read.overview] == [3, 2]
+    assert [gap.system for gap in read.gaps if gap.subject == "single fault"] == ["pysyncobj 0.3.14"]
+
+
 def test_the_roles_have_the_words_of_the_system_or_of_its_election(tmp_path: Path) -> None:
     (_, primary), (_, lease) = run_of_target("pysyncobj"), run_of_target("etcd")
     primary.words = msgspec.structs.replace(RAFT, leader="primary", follower="replica")

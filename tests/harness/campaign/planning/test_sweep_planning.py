@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.checker.model.results import ViolationRecord
 from onethrone.harness.campaign.analysis.totals import PendingJob
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.jobs.coverage import Coverage
+from onethrone.harness.campaign.jobs.coverage import Coverage, failed_probe
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.job_plan import plan_of, possible_probes
@@ -20,7 +22,8 @@ from onethrone.harness.campaign.planning.time_limits import RunLength, SessionCl
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.results.timeline.timeline import InjectedFault
 from onethrone.nemesis.sweep import SweepOptions
-from tests.support.campaign_folders import make_job
+from tests.snapshots.transcript import RECORDED
+from tests.support.campaign_folders import finish_run, make_job
 
 SIX_PROBES = SweepOptions(dict.fromkeys("abcdef", 1.0), probe_s=10.0, has_opening=False)
 EARLY, LATE = SweepTime(20.0, fits_share=True), SweepTime(20.0, fits_share=False)
@@ -185,3 +188,33 @@ def test_a_probe_whose_single_fault_was_left_out_is_not_complete() -> None:
     covered = Coverage()
     covered.record_faults(faults)
     assert covered.probes == {"clock-coordinators-probe": Reach(tried=1, reached=0)}
+
+
+@pytest.mark.parametrize(
+    ("code", "since", "expected"),
+    [
+        ("no-leader", 5, ""),
+        ("no-leader", 15, "kill-leader-probe"),
+        ("cannot-start", None, "pause-follower-probe"),
+        ("lost-write", None, ""),
+    ],
+)
+def test_a_failure_belongs_to_the_last_probe_before_its_beginning(code: str, since: int | None, expected: str) -> None:
+    labels = {10: "kill-leader-probe.1", 20: "pause-follower-probe.2", 30: ""}  # the last is of the recovery phase
+    faults = [InjectedFault(f"f{at}", "kill", at, requested=at, scenario=label) for at, label in labels.items()]
+    violation = ViolationRecord("any", "it broke", [], [], [], time=40, since=since, until=50, code=code)
+    assert failed_probe(faults, violation) == expected
+
+
+@pytest.mark.needs_plugins
+def test_a_failed_run_of_the_sweep_records_its_probe(tmp_path: Path) -> None:
+    """In this run of ovsdb, a follower could not restart in the second probe."""
+    shutil.unpack_archive(RECORDED / "probes.tar.xz", tmp_path / "recorded")
+    (history,) = tmp_path.glob("recorded/*/history.jsonl")
+    plan = from_document({"targets": [{"system": "etcd"}]})
+    (tmp_path / "campaign.toml").write_text(plan.to_toml())
+    with closing(CampaignState(tmp_path, plan, lambda _: None)) as state:
+        job = state.next_run("lab:5", sweep_times={"etcd": EARLY}).job
+        failure = finish_run(state, job, history.read_text()).failure
+    assert failure is not None
+    assert failure.probe == "disk-full-follower-probe"
