@@ -233,7 +233,9 @@ class CampaignState:
             return
         if (setup := _setup_of(job)) not in self._possible_probes:
             self._possible_probes[setup] = possible_probes(self.plan, job)
-        job.probes = self.totals.sweeps[job.target].choose(job, self._possible_probes[setup], time)
+        sweeps, original = self.totals.sweeps, self.plan.target(job.target).original
+        variants = [sweeps[target.name] for target in self.plan.targets if target.original == original]
+        job.probes = sweeps[job.target].choose(job, self._possible_probes[setup], time, variants)
 
     def _choose_scenarios(self, job: Job, *, in_a_hurry: bool) -> None:
         """Sets the job's scenarios and pairs, and its need for spare hosts. `in_a_hurry` excludes long scenarios."""

@@ -13,10 +13,12 @@ The rules:
     shorter. Only the time in which a run of the sweep is going on counts against that share.
 2.  After that, the sweep has every fourth run. Damage often depends on the server, the timing or the cluster size, so
     the least tried probes are repeated.
-3.  Among equally tried probes, the order is random, but favors a high weight. The seed of the run decides it.
+3.  A target and its fast variant each try every probe, but among equally tried probes, they prefer those that the other
+    has tried least. Beyond that, the order is random, but favors a high weight. The seed of the run decides it.
 4.  A probe counts as tried as soon as it is planned, so that parallel runs get different probes. That is withdrawn if
-    the run ends before it gets to the probe, for example because an earlier probe found a failure. The first probe of a
-    run is never withdrawn, or one that the hosts cannot inject would be planned for ever.
+    the run ends before it gets to the probe, for example because an earlier probe found a failure. That earlier probe
+    stays tried. The first probe of a run is never withdrawn, or one that the hosts cannot inject would be planned for
+    ever.
 5.  If a plug-in has scenarios for what the user asked to test, such as an application, the first run is left to them.
 """
 
@@ -77,13 +79,19 @@ class SweepProgress:
         self._runs = self._sweep_runs = 0
         self._attempts: Counter[str] = Counter()
 
-    def choose(self, job: Job, options: SweepOptions, time: SweepTime) -> tuple[str, ...]:
-        """Returns as many probes as fit into a new job's run, or an empty tuple if it is not the sweep's turn."""
+    def choose(
+        self, job: Job, options: SweepOptions, time: SweepTime, variants: Collection[SweepProgress] = ()
+    ) -> tuple[str, ...]:
+        """Returns as many probes as fit into a new job's run, or an empty tuple if it is not the sweep's turn.
+
+        `variants` are the sweeps of the same system with any timeouts.
+        """
         if not (options.weights and self._has_turn(options, time)):
             return ()
         rng = random.Random(f"sweep {job.seed}")
         priority = {name: weight * rng.uniform(JITTER, 1) for name, weight in options.weights.items()}
-        names = sorted(priority, key=lambda name: (self._attempts[name], -priority[name]))
+        by_any = sum((variant._attempts for variant in variants), Counter[str]())
+        names = sorted(priority, key=lambda name: (self._attempts[name], by_any[name], -priority[name]))
         return tuple(names[: math.ceil(time.limit_s / options.probe_s)])
 
     def _has_turn(self, options: SweepOptions, time: SweepTime) -> bool:

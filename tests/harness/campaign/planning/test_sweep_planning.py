@@ -23,7 +23,7 @@ from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.results.timeline.timeline import InjectedFault
 from onethrone.nemesis.sweep import SweepOptions
 from tests.snapshots.transcript import RECORDED
-from tests.support.campaign_folders import finish_run, make_job
+from tests.support.campaign_folders import failing, finish_run, make_job
 
 SIX_PROBES = SweepOptions(dict.fromkeys("abcdef", 1.0), probe_s=10.0, has_opening=False)
 EARLY, LATE = SweepTime(20.0, fits_share=True), SweepTime(20.0, fits_share=False)
@@ -143,6 +143,20 @@ def test_a_resumed_campaign_goes_on_with_the_probes_that_are_left(tmp_path: Path
     planned = [name for job in later for name in job.probes]
     assert len(planned) == len(set(planned)) > len(first.probes)
     assert not set(planned) & set(done)
+
+
+@pytest.mark.needs_plugins
+def test_no_variant_of_a_system_repeats_a_failed_probe_while_others_are_untried(tmp_path: Path) -> None:
+    targets = [{"system": "etcd", "name": "fast", "speedup": 5, "fast_variant_of": "etcd"}, {"system": "etcd"}]
+    plan, tried = from_document({"targets": targets}), []
+    with closing(CampaignState(tmp_path, plan, lambda _: None)) as state:
+        for _ in range(12):
+            job = state.next_run("lab:5", sweep_times=dict.fromkeys(["fast", "etcd"], EARLY)).job
+            outcome = failing("no-leader", system="etcd")
+            outcome.coverage.probes = {job.probes[0]: Reach(tried=1)}
+            state.count(job, outcome)
+            tried.append(job.probes[0])
+    assert len(set(tried)) == 12
 
 
 @pytest.mark.parametrize(
