@@ -108,6 +108,11 @@ def find_evidence(name: str) -> EvidenceCheck | None:
     return None
 
 
+def needs_enabling(fault_type: str) -> str:
+    """Returns why a scenario is impossible in a run that does not use this fault type."""
+    return f"needs the fault type {fault_type} to be enabled"
+
+
 def unreached(scenarios: Mapping[str, Reach]) -> dict[str, str]:
     """Maps each scenario that never hit its target situation to the reason."""
     return {name: reach.why_not for name, reach in scenarios.items() if not reach.reached and reach.why_not}

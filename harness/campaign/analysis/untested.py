@@ -19,6 +19,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from onethrone.checker.conclusions import scenarios
+from onethrone.checker.conclusions.scenarios import Reach
 from onethrone.checker.text.plural import join_with_and
 from onethrone.harness.campaign.analysis.by_system import SystemResult
 from onethrone.harness.campaign.analysis.overview import SystemOverview
@@ -35,7 +36,7 @@ ALL = "All systems"
 TOO_SHORT = "the campaign is too short for runs of that length"
 _NO_RUN = "no run completed"
 _UNTRIED, _NO_EFFECT, _NOT_GENERATED = "not exercised by any run", "never took effect", "not selected in any run"
-_NOT_PROBED = "not probed yet; a long enough campaign tries them all"
+NOT_PROBED = "not probed yet; a long enough campaign tries them all"
 _INCOMPLETE = "tried, but the probe was never completed"
 _IMPORTANT = (
     *("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN),
@@ -110,7 +111,7 @@ def gaps(
 def _unprobed(system: SystemOverview) -> list[CoverageGap]:
     """Returns the gaps for a system's single faults that were never tried, and for those that were tried in vain."""
     table = probe_table(system)
-    names = {_NOT_PROBED: tuple(table.names("not yet")), _INCOMPLETE: tuple(table.names("incomplete"))}
+    names = {NOT_PROBED: tuple(table.names("not yet")), _INCOMPLETE: tuple(table.names("incomplete"))}
     return [CoverageGap(system.name, "single fault", own, why) for why, own in names.items() if own]
 
 
@@ -146,7 +147,7 @@ def _untested_items(
     fault_sets = [plan.fault_sets[name] or default_fault_types() for name in plans.fault_sets_of(plan, target)]
     planned = totals.fault_types.get(target.name) or set().union(*fault_sets)
     yield from (item for item in _untested_faults(planned, covered) if has_runs and item[1] not in untestable.faults)
-    yield from (("scenario", name, why) for name, why in scenarios.unreached(covered.scenarios).items())
+    yield from _untested_scenarios(planned, covered)
     yield from (("guarantee", name, why) for name, why in untestable.declarable.items())
     untried = dict.fromkeys(name for row in rows for name in row.counts.untried)
     yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested_guarantees(rows, verdict))
@@ -201,6 +202,14 @@ def _untested_faults(planned: Collection[str], covered: Coverage) -> Iterator[_I
     yield from (
         ("fault", fault_type, "not in the plan's fault sets") for fault_type in missing if fault_type not in planned
     )
+
+
+def _untested_scenarios(planned: Collection[str], covered: Coverage) -> Iterator[_Item]:
+    """Yields each scenario that never hit its target situation, with the reason."""
+    # A run can lack a fault type that the campaign has. For example, only some runs get spare hosts for add-member.
+    enabled = {scenarios.needs_enabling(fault_type) for fault_type in planned if fault_type not in covered.faults}
+    reaches = {name: Reach() if reach.impossible in enabled else reach for name, reach in covered.scenarios.items()}
+    yield from (("scenario", name, why) for name, why in scenarios.unreached(reaches).items())
 
 
 def _tested_guarantees(rows: Sequence[SystemResult], verdict: CampaignVerdict) -> set[str]:

@@ -5,8 +5,9 @@ FAILED: committed values were lost in 2 of 30 runs of pysyncobj 0.3.14.
               Smallest case: 1 fault on 3 servers (kill).
   Changes     Since the campaign of 2026-12-30 21:00 UTC: 1 new failure (g1).
   Runs        30 runs (2 failed, 1 inconclusive)
-  Tested      280 failovers, 412 faults, 44 of 47 single faults probed, 12 of 14 scenarios in 1 h
+  Tested      280 failovers, 412 faults, 43 of 47 single faults probed, 12 of 14 scenarios in 1 h
   Not tested  the fault disk-slow (never took effect)
+              4 single faults (not probed yet; a long enough campaign tries them all)
   Report      results/nightly/20261231T210000Z/report.html
   Next        pytest results/nightly/20261231T210000Z/failures/g1/small/test
 """
@@ -207,17 +208,18 @@ def _tested(results: CampaignResults) -> str:
     return f"{results.total.tested} in {length}" if results.total.tested else f"for {length}"
 
 
-def _not_tested(results: CampaignResults) -> str:
-    """Describes the most important thing that was not tested. Returns "" if there is no important gap."""
-    gap = next((gap for gap in results.gaps if gap.is_important), None)
+def _not_tested(results: CampaignResults) -> list[str]:
+    """Returns a line for the most important thing that was not tested, and one for each unfinished sweep."""
+    gaps = [gap for gap in results.gaps if gap.is_important]
+    unprobed = [gap for gap in gaps if gap.why == untested.NOT_PROBED][:SHOWN_MAX]
     unchecked = next((system.name for system in results.verdict.systems if system.writes_unchecked), "")
-    if unchecked and (gap is None or gap.subject not in ("everything", "timeouts")):
-        system, text = unchecked, "whether writes are lost"
-    elif gap:
-        system, text = gap.system, f"{gap.brief} ({gap.why})"
+    if unchecked and not (gaps and gaps[0].subject in ("everything", "timeouts")):
+        lines, shown = [(unchecked, "whether writes are lost")], unprobed
     else:
-        return ""
-    return f"{system}: {text}" if _has_several_systems(results) and system != untested.ALL else text
+        lines, shown = [], [*gaps[:1], *unprobed]
+    lines += [(gap.system, f"{gap.brief} ({gap.why})") for gap in dict.fromkeys(shown)]
+    is_named = _has_several_systems(results)
+    return [f"{system}: {text}" if is_named and system != untested.ALL else text for system, text in lines]
 
 
 def _has_several_systems(results: CampaignResults) -> bool:

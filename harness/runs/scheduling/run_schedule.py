@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from onethrone.checker import catalog
+from onethrone.checker.conclusions.scenarios import needs_enabling
 from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import CLIENT_TIMEOUT_S, LIMITS
@@ -619,7 +620,7 @@ def generator_context(plan: Plan, system: System, ensemble: Ensemble, capabiliti
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:
     """Returns a phrase that says what a scenario needs. `impossible` maps unsupported fault types to the reason."""
     if unused := [fault_type for fault_type in lack.fault_types if fault_type not in impossible]:
-        return f"needs the fault type {unused[0]} to be enabled"
+        return needs_enabling(unused[0])
     return (
         f"needs {lack.fault_types[0]}, but {impossible[lack.fault_types[0]]}" if lack.fault_types else f"needs {lack}"
     )

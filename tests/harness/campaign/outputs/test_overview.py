@@ -12,7 +12,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from onethrone.checker.conclusions.scenarios import Reach
+from onethrone.checker.conclusions.scenarios import Reach, needs_enabling
 from onethrone.checker.text.vocabulary import RAFT
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.analysis import results
@@ -161,6 +161,26 @@ def test_a_probe_during_which_a_run_failed_counts_as_probed_and_links_to_the_fai
     assert [failure.id for failure in read.verdict.failures] == ["g2", "g1"]
     assert [system.counts.probes for system in read.overview] == [3, 2]
     assert [gap.system for gap in read.gaps if gap.subject == "single fault"] == ["pysyncobj 0.3.14"]
+
+
+def test_the_terminal_names_the_unprobed_single_faults_beside_a_more_important_gap(tmp_path: Path) -> None:
+    folder = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], run_of_target("etcd"), probes={"etcd": PROBES})
+    assert terminal.result(results.read(folder)).splitlines()[4:6] == [
+        "  Not tested  the guarantees epochs and stepping-down (not exercised by any run)",
+        "              5 single faults (not probed yet; a long enough campaign tries them all)",
+    ]
+
+
+def test_a_scenario_does_not_ask_for_a_fault_type_that_the_campaign_has(tmp_path: Path) -> None:
+    target, run = with_pairs("etcd")
+    lacks = {"member-change": "add-member", "damaged-data": "wipe"}
+    run.coverage.scenarios = {name: Reach(impossible=needs_enabling(lack)) for name, lack in lacks.items()}
+    planned = {"etcd": ["kill", "add-member"]}
+    read = results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run), fault_types=planned))
+    assert [str(gap) for gap in read.gaps if gap.subject == "scenario"] == [
+        "the scenario member-change: did not run; a long enough campaign runs every scenario",
+        "the scenario damaged-data: needs the fault type wipe to be enabled",
+    ]
 
 
 def test_the_roles_have_the_words_of_the_system_or_of_its_election(tmp_path: Path) -> None:
