@@ -714,6 +714,8 @@ def _default_sizes(plan: CampaignPlan, target: Target) -> tuple[int, ...]:
 def _default_fault_sets(target: Target) -> FaultSets:
     """Returns the built-in fault sets that the target uses if the plan defines none."""
     names = target.fault_sets or ("all",)
+    if not READY_MADE.keys() >= set(names):  # `_problems` reports this error, and lists the plan's sets as the choices
+        return dict(READY_MADE)
     return {name: fault_types for name, fault_types in READY_MADE.items() if name in names}
 
 
