@@ -321,7 +321,8 @@ def _start(options: _Options) -> int:
     time_limits.refuse_if_too_short(plan)
     expected = forecast.forecast(plan, plan.length_s)
     if options.dry_run:
-        return _print_forecast(expected, options.as_json, [*speeds, *hints.for_campaign(plan)])
+        notes = [*forecast.describe_shortening(plan, expected), *forecast.describe_sweeps(plan, expected)]
+        return _print_forecast(expected, options.as_json, [*notes, *speeds, *hints.for_campaign(plan)])
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
@@ -444,9 +445,9 @@ def _resume(options: _Options) -> int:
     return _run_session(folder, plan, length_s, True, options)
 
 
-def _print_forecast(expected: forecast.Forecast, as_json: bool, speeds: Sequence[str] = ()) -> int:
-    """Prints what a campaign would test, followed by the notes on speedups in `speeds`. Returns exit code 0."""
-    lines = [*forecast.describe(expected, verbose=current().verbose), *speeds]
+def _print_forecast(expected: forecast.Forecast, as_json: bool, notes: Sequence[str] = ()) -> int:
+    """Prints what a campaign would test, followed by the lines in `notes`. Returns exit code 0."""
+    lines = [*forecast.describe(expected, verbose=current().verbose), *notes]
     click.echo(forecast.to_json(expected) if as_json else "\n".join(lines))
     return exit_codes.PASSED
 

@@ -16,12 +16,13 @@ from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.text.plural import plural
 from onethrone.extension import NO_PARTS, Parts
-from onethrone.harness.campaign.planning import lab_cost
+from onethrone.harness.campaign.planning import lab_cost, sweep
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.extension import (
     ForecastPart,
     planning_of,
 )
+from onethrone.harness.campaign.planning.job_plan import possible_probes, sample_jobs
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.harness.campaign.planning.run_count import count_runs
 from onethrone.harness.campaign.planning.time_limits import RunLength
@@ -171,6 +172,37 @@ def fault_types(plan: CampaignPlan) -> dict[str, list[str]]:
     """Maps each target's name to the fault types that its runs pick from."""
     fault_sets = {target.name: _fault_sets(plan, target, plans.any_run(plan, target))[0] for target in plan.targets}
     return {name: sorted(set().union(*sets.values())) for name, sets in fault_sets.items()}
+
+
+def describe_sweeps(plan: CampaignPlan, expected: Forecast) -> Iterator[str]:
+    """Yields a line for each system: how many of its single faults there is time to probe, or why it has no sweep."""
+    for name in dict.fromkeys(target.original for target in plan.targets):
+        variants = {each.name: each for each in expected.targets if plan.target(each.name).original == name}
+        options = [(job.target, possible_probes(plan, job)) for job in sample_jobs(plan) if job.target in variants]
+        possible = {probe for _, own in options for probe in own.weights}
+        probe_s = {target: own.probe_s for target, own in options if own.weights}
+        count = round(sum(_sweep_s(plan, variants[each], expected.length_s) / probe_s[each] for each in probe_s))
+        if not possible:
+            yield f"{name} has no sweep: a probe needs a fault on one server, and a way to restart it, such as kill."
+        elif not count:
+            yield f"{name} has no sweep: the campaign is too short."
+        else:
+            how_many = "all" if count >= len(possible) else f"about {count} of the"
+            yield f"The sweep has time to probe {how_many} {plural(len(possible), 'single fault')} of {name}."
+
+
+def _sweep_s(plan: CampaignPlan, target: TargetForecast, length_s: float) -> float:
+    """Estimates the seconds of a target's schedules that the sweep may take."""
+    length = RunLength(plan, plan.target(target.name))
+    if length.is_worthwhile(sweep.SHARE_MAX * length_s):
+        return sweep.SHARE_MAX * target.runs * target.run_s
+    return target.runs // sweep.REPEAT_EVERY * target.run_s
+
+
+def describe_shortening(plan: CampaignPlan, expected: Forecast) -> Iterator[str]:
+    """Yields a line if the campaign has no time for runs as long as the user asked for."""
+    if plan.time.limit_s and any(target.run_s < plan.time.limit_s for target in expected.targets):
+        yield f"Runs are shorter than their time limit of {durations.text(plan.time.limit_s)}, to finish in time."
 
 
 def _by_reason(reasons: dict[str, str]) -> Iterator[str]:

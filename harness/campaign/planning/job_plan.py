@@ -5,7 +5,7 @@ A job records everything that the campaign chose for it, so a rerun gets the sam
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.planning.plan import HOSTS_CANNOT, CampaignPlan, can_make_spares, hosts_of, run_plan
@@ -110,11 +110,16 @@ def probes_by_target(plan: CampaignPlan) -> dict[str, list[str]]:
 
 def _by_target(plan: CampaignPlan, names_of: Callable[[Job], Iterable[str]]) -> dict[str, list[str]]:
     possible: dict[str, set[str]] = {}
+    for job in sample_jobs(plan):
+        possible.setdefault(job.target, set()).update(names_of(job))
+    return {target: sorted(names) for target, names in possible.items()}
+
+
+def sample_jobs(plan: CampaignPlan) -> Iterator[Job]:
+    """Yields a job for each combination of hosts, target, size and fault set."""
     for worker in plan.hosts.ensembles:
         for target, servers, fault_set, _ in combinations(plan, worker):
-            job = Job("any", "hosts", worker, target, servers, fault_set)
-            possible.setdefault(target, set()).update(names_of(job))
-    return {target: sorted(names) for target, names in possible.items()}
+            yield Job("any", "hosts", worker, target, servers, fault_set)
 
 
 def _generator_context(plan: CampaignPlan, job: Job) -> Context | None:
