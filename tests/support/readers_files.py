@@ -92,6 +92,7 @@ FILES: dict[str, Maker] = {
     "nightly.toml": lambda path: onethrone("campaign", "--init", path, "--system", "etcd").expect(0),
     "plan.toml": _shown("plans.md"),
     "stale.toml": _shown("scenarios.md"),
+    "probe.toml": lambda path: path.write_text(blocks("scenarios.md", "toml")[1], encoding="utf-8"),
     "mine.toml": _shown("schedules.md"),
     "my-operator": _program,
     "bin/etcd": _program,
