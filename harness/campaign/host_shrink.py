@@ -17,6 +17,7 @@ that found the failure. That takes the ensemble's time away from ordinary runs, 
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 from typing import get_args
 
@@ -43,11 +44,6 @@ RUN_MIN_S = 20.0
 HEALING_S = 5.0
 """A search is stopped this many seconds before its time is up, so that its last run can heal the hosts."""
 FAULT_TYPES_LISTED = 6
-
-_SKIPPED: dict[Status, str] = {
-    "off": "Not shrunk: the plan disables shrinking ([shrink] share = 0).",
-    "out-of-time": "Not shrunk: the campaign had no time left for shrinking.",
-}
 
 
 def last_result(group: FailureGroup) -> FollowUp:
@@ -85,8 +81,13 @@ def budget_s(job: Job, totals: Totals, plan: CampaignPlan, left_s: float, target
     return min(remaining_s, left_s, max(left_s / targets, 4 * RUN_MIN_S))
 
 
-def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) -> FollowUp | None:
-    """Returns the result to record if a shrink job with `budget` seconds is skipped, or None if it should run."""
+def reason_to_skip(
+    job: Job, totals: Totals, plan: CampaignPlan, budget: float, share_left_s: float = math.inf
+) -> FollowUp | None:
+    """Returns the result to record if a shrink job with `budget` seconds is skipped, or None if it should run.
+
+    `share_left_s` is how long `[shrink] share` alone would let the job go on.
+    """
     group = _group(job, totals)
     last = last_result(group)
     skipped = replace(last, attempts=last.attempts + 1, source=job.run)
@@ -100,8 +101,12 @@ def reason_to_skip(job: Job, totals: Totals, plan: CampaignPlan, budget: float) 
         return None
     if last.runs:  # keep the status and message of the earlier attempt
         return skipped
-    status: Status = "out-of-time" if plan.shrink.share else "off"
-    return replace(skipped, status=status, message=_SKIPPED[status])
+    if not plan.shrink.share:
+        return replace(skipped, status="off", message="Not shrunk: the plan disables shrinking ([shrink] share = 0).")
+    why = "the campaign had no time left for shrinking"
+    if share_left_s < 2 * RUN_MIN_S:
+        why = f"the campaign's share of time for shrinking was used up ([shrink] share = {plan.shrink.share:g})"
+    return replace(skipped, status="out-of-time", message=f"Not shrunk: {why}.")
 
 
 def result_of(

@@ -50,8 +50,10 @@ class ShrinkQueue:
         targets = len({each.job.target for each in waiting})
         # Beside other runs, a shrink has at most half of the labs, so it costs the search half of its time.
         worker.shrink_weight = 0.5 if worker.pool is not None and self._has_parallel_labs() else 1.0
-        budget_s = host_shrink.budget_s(pending.job, totals, self._session.plan, self._left_s(worker), targets)
-        if skipped := host_shrink.reason_to_skip(pending.job, totals, self._session.plan, budget_s):
+        share_left_s = self._share_left_s(worker)
+        left_s = min(share_left_s, self._session.time.left_s(STOP))
+        budget_s = host_shrink.budget_s(pending.job, totals, self._session.plan, left_s, targets)
+        if skipped := host_shrink.reason_to_skip(pending.job, totals, self._session.plan, budget_s, share_left_s):
             self._state.count_host_shrink(pending.job, skipped)
             return None
         self._session.log(
@@ -66,11 +68,11 @@ class ShrinkQueue:
         has_overlapped = bool(runs) and runs[-1].runs_before < len(runs) - 1
         return has_overlapped or labs_in_use(self._session.workers) > 0
 
-    def _left_s(self, worker: Worker) -> float:
-        """Returns how long the worker's next shrink could go on. No one failure gets more seconds than the share."""
+    def _share_left_s(self, worker: Worker) -> float:
+        """Returns how long `[shrink] share` lets the worker's next shrink go on. That is at most the whole share."""
         session = self._session
         share_s = session.plan.shrink.share * session.time.length_s
-        return min(session.left_for_shrinking_s(worker) / worker.shrink_weight, share_s, session.time.left_s(STOP))
+        return min(session.left_for_shrinking_s(worker) / worker.shrink_weight, share_s)
 
     def give_up(self) -> None:
         """If the time is up, records the waiting shrinks as skipped. After any other stop, they wait for `--resume`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from onethrone.harness.campaign import host_shrink
 from onethrone.harness.campaign.analysis.failure_groups import FollowUp
 from onethrone.harness.campaign.analysis.totals import TIME_UP, read_totals
 from onethrone.harness.campaign.control.processes import JobProcesses
+from onethrone.harness.campaign.control.shrinks import ShrinkQueue
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.follow_up import shrunk_folder
 from onethrone.harness.campaign.jobs.outcome import Failure, JobOutcome, Signature
@@ -272,3 +274,19 @@ def test_a_failure_for_which_no_time_is_left_says_so_and_waits_for_a_resume(
     state.continue_shrinking(next(iter(state.totals.groups.values())))
     state.close()
     assert [each.job.id for each in state.waiting] == (["g1-shrink-2"] if share else [])
+
+
+@pytest.mark.parametrize(
+    ("elapsed_s", "spent_s", "why"),
+    [(180, 60, "share of time for shrinking was used up ([shrink] share = 0.25)"), (295, 0, "had no time left")],
+)
+def test_a_skipped_shrink_says_whether_its_share_or_the_campaign_ran_out(
+    tmp_path: Path, elapsed_s: float, spent_s: float, why: str
+) -> None:
+    controller = Controller(tmp_path, PLAN, SessionClock(300, time.monotonic() - elapsed_s), lambda _: None)
+    with contextlib.closing(controller.state) as state:
+        fail(state, "first", "lost-write")
+        worker, queue = controller._session.workers[0], ShrinkQueue(controller._session)
+        worker.shared.shrinking_s = spent_s
+        assert queue.take(worker, queue.waiting()) is None
+        assert why in state.totals.follow_ups["g1"]["shrink"]["message"]
