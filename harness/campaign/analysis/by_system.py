@@ -61,8 +61,10 @@ class Rate(NamedTuple):
 
 
 def describe_rates(rates: Iterable[Rate]) -> str:
-    """Joins the nonzero rates into text, such as "2 of 3 runs and 9 of 80 runs with shortened timeouts"."""
-    return join_with_and([str(rate) for rate in rates if rate.failed])
+    """Joins the nonzero rates into text. If some are for shortened timeouts, the others say "with normal timeouts"."""
+    nonzero = [rate for rate in rates if rate.failed]
+    normal = " with normal timeouts" if any(rate.qualifier for rate in nonzero) else ""
+    return join_with_and([str(rate) if rate.qualifier else f"{rate}{normal}" for rate in nonzero])
 
 
 class ImpactRate(NamedTuple):

@@ -341,7 +341,8 @@ def _test_commands(campaign: Path, cases: list[SmallestCase], fix: str, system: 
         command = ["pytest", str(test), "--onethrone-system", f"{next(own, system)}@{fix}"]
         yield NextStep(f"{steps.TRY_FIX} ({plural(quickest.test_runs, 'run')})", shlex.join(command))
     command = ["pytest", str(test), *_consent_options(test.parent.parent)]
-    yield NextStep(f"Run the regression test for the {quickest.case.guarantee} violation", shlex.join(command))
+    label = f"Run the regression test for the {quickest.case.guarantee} violation (install pytest first)"
+    yield NextStep(label, shlex.join(command))
 
 
 def known_findings(campaign: Path, runs: Mapping[str, str]) -> dict[str, KnownFinding]:

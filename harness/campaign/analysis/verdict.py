@@ -348,7 +348,9 @@ def _describe_failed_systems(systems: Sequence[SystemResult], failures: Sequence
         if rate.failed in (1, runs):
             yield f"{title} in {rate.describe_for(name)}{by_system.combined_rate_note(variants)}."
         else:
-            yield f"{title} in {runs:,} of the {rate.failed:,} failed runs of {in_sentence(name)}{rate.qualifier}."
+            where = f"{runs:,} of the {rate.failed:,} failed runs of {in_sentence(name)}{rate.qualifier}"
+            others = "run" if rate.failed - runs == 1 else f"{rate.failed - runs:,}"
+            yield f"{title} in {where}; the other {others} failed in a different way."
 
 
 def _describe_passed_runs(systems: Sequence[SystemResult]) -> str:

@@ -103,11 +103,8 @@ def _failure_row(about: FailureDetails, shown: list[FailureDetails]) -> Row:
             causes.append(_describe_result(fewest))
     if about.missing_symptoms:
         causes.append("That case shows only some of the original symptoms.")
-    if about.finding:
-        fix, guarantee = about.finding.fixed_in, about.finding.other_guarantee
-        subject = f"The {guarantee} violation" if guarantee else "This"
-        causes.append(f"{subject} looks like a known bug{fix and f', fixed in {fix}'}.")
-    return f"Failure {failure.id}", map(" ".join, (sentences, causes))
+    known = about.finding.sentence if about.finding else ""
+    return f"Failure {failure.id}", [" ".join(sentences), " ".join(causes), known]
 
 
 def _describe_result(smallest: SmallestCase) -> str:

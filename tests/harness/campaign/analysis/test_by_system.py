@@ -72,7 +72,10 @@ def campaign(tmp_path: Path) -> Path:
 def test_every_output_names_the_release_that_failed_its_rate_and_its_worst_impact(
     campaign: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    headline = "FAILED: committed writes were lost in 1 of the 2 failed runs of pysyncobj 0.3.14."
+    headline = (
+        "FAILED: committed writes were lost in 1 of the 2 failed runs of pysyncobj 0.3.14; "
+        "the other run failed in a different way."
+    )
     summary = summary_of(campaign)
     outputs = {
         "json": summary["summary"],

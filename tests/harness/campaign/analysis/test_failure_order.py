@@ -47,7 +47,7 @@ def test_every_output_has_the_new_failure_then_the_old_one_then_the_known_bug(tm
     runs = [known("durability", "pysyncobj", "lost-write"), old, run_of_target("etcd", "no-leader")]
     report.write(folder := campaign(tmp_path, 2, *runs))
     read, page = results.read(folder), (folder / "report.html").read_text()
-    assert re.fullmatch(r"FAILED: .* did not agree on a leader .* of etcd 3\.4\.23\.", read.verdict.result)
+    assert re.fullmatch(r"FAILED: .* did not agree on a leader .* of etcd 3\.4\.23; .*", read.verdict.result)
     for output in (terminal.result(read), markdown.markdown(read), page):
         assert re.findall(r"Failure (g\d)", output) == ["g3", "g2", "g1"]
     assert re.findall("also in the last campaign|looks like a known bug", page) == [

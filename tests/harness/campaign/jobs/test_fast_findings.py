@@ -263,7 +263,9 @@ def test_a_repeat_is_no_fast_run_even_if_the_plan_has_no_other(
         verdict = decide(plan, state.totals)
     reasons = [gap.why for gap in read_results(folder).gaps]
     assert "except in the reruns that checked a violation" in reasons
-    assert [failure.rate for failure in verdict.failures] == ["1 of 1 run and 1 of 1 run with shortened timeouts"]
+    assert [failure.rate for failure in verdict.failures] == [
+        "1 of 1 run with normal timeouts and 1 of 1 run with shortened timeouts"
+    ]
     assert (verdict.valid, verdict.inconclusive) == (expect == "violation", ())
     report.write(folder)
     page = (folder / "report.html").read_text()

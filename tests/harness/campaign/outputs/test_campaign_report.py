@@ -47,11 +47,12 @@ def test_each_impact_has_its_own_rate_and_each_guarantee_its_smallest_case(
     campaign: Path, campaign_report: results.CampaignResults
 ) -> None:
     assert campaign_report.verdict.summary.headline == (
-        "FAILED: committed writes were lost in 1 of the 4 failed runs of pysyncobj 0.3.14."
+        "FAILED: committed writes were lost in 1 of the 4 failed runs of pysyncobj 0.3.14; "
+        "the other 3 failed in a different way."
     )
     lines = [
         "Committed writes were lost in 1 of 4 runs with shortened timeouts.",
-        "A server's term decreased in 1 of 2 runs and 3 of 4 runs with shortened timeouts.",
+        "A server's term decreased in 1 of 2 runs with normal timeouts and 3 of 4 runs with shortened timeouts.",
         "Smallest case: 1 fault on 3 servers (kill (leader) for 0.5 s). "
         'That case violated the "epochs" guarantee in 3 of 3 runs with shortened timeouts.',
         "test_epochs.py",
@@ -77,13 +78,15 @@ def test_the_terminal_has_a_few_lines_and_reports_begin_with_the_systems(
 ) -> None:
     monkeypatch.chdir(campaign.parent.parent)
     lines = terminal.result(campaign_report).splitlines()
-    assert lines[:3] == [
-        "FAILED: committed writes were lost in 1 of the 4 failed runs of pysyncobj 0.3.14.",
+    assert lines[:4] == [
+        "FAILED: committed writes were lost in 1 of the 4 failed runs of pysyncobj 0.3.14; "
+        "the other 3 failed in a different way.",
         "  Failure g1  Committed writes were lost.",
-        "              Smallest case: 1 fault on 3 servers (kill). "
-        'It violates the "epochs" guarantee. This looks like a known bug, fixed in 0.3.16.',
+        '              Smallest case: 1 fault on 3 servers (kill). It violates the "epochs" guarantee.',
+        '              This looks like a known bug: "pysyncobj forgets its term on restart, and loses acknowledged '
+        'writes". Release 0.3.16 fixes it.',
     ]
-    assert [line[:12].strip() for line in lines[3:]] == ["Runs", "", "", "Tested", "Not tested", "Report", "Next"]
+    assert [line[:12].strip() for line in lines[4:]] == ["Runs", "", "", "Tested", "Not tested", "Report", "Next"]
     for output in ((campaign / "report.html").read_text(), markdown.markdown(campaign_report)):
         assert output.index("No violations were found.") < output.index("Failure g1") < output.index("Not tested")
 
