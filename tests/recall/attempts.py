@@ -40,7 +40,7 @@ class Attempt(msgspec.Struct, omit_defaults=True):
     violations: list[str] = []
     """Those of that run, each as "guarantee (code)", the earliest first."""
     controls: list[str] = []
-    """The result of each run of the control on the find's schedule."""
+    """The result of each run of the control on the find's schedule, or of its search of the fixed release."""
     error: str = ""
     """Why the attempt did not finish."""
 

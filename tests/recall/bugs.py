@@ -1,9 +1,9 @@
-"""The known bugs: those that are planted in the libraries, and the server bugs of docs/findings.md."""
+"""The known bugs: those in the libraries' recipes, planted or real, and the server bugs of docs/findings.md."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from onethrone.checker import history
 from onethrone.harness.results.timeline.timeline import Timeline
@@ -13,7 +13,7 @@ from tests.findings.rows import Run
 from tests.recall import libraries
 
 REAL = "real"
-"""Stands for the library of a bug that nobody planted."""
+"""Stands for the library of a bug from docs/findings.md, which has no recipe."""
 
 Symptom = Callable[[Run], bool]
 
@@ -38,10 +38,16 @@ class Bug:
     """The length of its campaign."""
     is_expected: bool = False
     """Whether a campaign of that length is expected to find it."""
+    control_repeats_search: bool = False
+    """Whether the control is a whole search with the same seed, instead of one run on the find's schedule."""
 
     @property
     def options(self) -> list[str]:
         return ["--system", self.system, *(["--set", self.setting] if self.setting else []), *self.more_options]
+
+    def on_fixed_release(self) -> Bug:
+        """Returns the bug that a control searches for.  That search has no control of its own."""
+        return replace(self, setting=self.cure, cure="", control_repeats_search=False)
 
     def shows_in(self, run: Run) -> bool:
         return run.verdict.valid is False and (self.symptom is None or self.symptom(run))
@@ -103,12 +109,14 @@ REAL_BUGS = (
 """By the names of their rows.  They get none of the timeouts or the load of the rows' plans."""
 
 
-def _planted_bug(name: str, library: str, recipe: libraries.Recipe) -> Bug:
+def bug_of(name: str, library: str, recipe: libraries.Recipe) -> Bug:
+    """Returns the planted or real bug that the recipe lists under this name."""
     mutant, build = recipe.bugs[name], libraries.BUILDS / library
+    is_planted = not mutant.affected
 
     def may_be_this_bug(run: Run) -> bool:
         # The unchanged system has bugs too. The search must go on after those, and their control would fail anyway.
-        if findings.match(run.verdict, Timeline.of(history.read(run.folder))):
+        if is_planted and findings.match(run.verdict, Timeline.of(history.read(run.folder))):
             return False
         return not (mutant.violates and set(mutant.violates).isdisjoint(run.verdict.violated))
 
@@ -117,19 +125,20 @@ def _planted_bug(name: str, library: str, recipe: libraries.Recipe) -> Bug:
         library,
         mutant.seed,
         system=recipe.system or str(build / f"{library}.toml"),
-        setting=recipe.switch.format(mutant=name),
-        cure=recipe.switch.format(mutant="none"),
+        setting=recipe.switch.format(mutant=mutant.affected or name),
+        cure=recipe.switch.format(mutant=mutant.fixed or "none"),
         symptom=may_be_this_bug,
         more_options=tuple(option.format(build=build) for option in mutant.options),
         budget_s=mutant.minutes * 60,
         is_expected=mutant.expected,
+        control_repeats_search=not is_planted,
     )
 
 
 def known_bugs() -> list[Bug]:
     """Raises UsageError."""
-    planted = []
+    listed = []
     for folder in libraries.folders():
         recipe = libraries.recipe_of(folder)
-        planted += [_planted_bug(name, folder.name, recipe) for name in recipe.bugs]
-    return [*planted, *REAL_BUGS]
+        listed += [bug_of(name, folder.name, recipe) for name in recipe.bugs]
+    return [*listed, *REAL_BUGS]

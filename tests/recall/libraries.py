@@ -2,6 +2,8 @@
 
 We keep none of a library's source.  An edit names a few words of it, and what to put there.  All edits go into one
 build, and the setting `mutant` switches one bug on.  So the control is the same program as its mutants.
+
+A recipe can also list real bugs.  Then it builds one program for each affected and each fixed release.
 """
 
 from __future__ import annotations
@@ -58,6 +60,17 @@ class Mutant(msgspec.Struct, forbid_unknown_fields=True):
     """The guarantees that this bug can violate, if the release may also have bugs of its own."""
     expected: bool = True
     """False if campaigns are known to miss this bug."""
+    affected: str = ""
+    """For a real bug, the release in which to search for it."""
+    fixed: str = ""
+    """For a real bug, the release for the control."""
+    report: str = ""
+    """For a real bug, the URL of the upstream report."""
+
+    def __post_init__(self) -> None:
+        keys = (self.affected, self.fixed, self.report)
+        if any(keys) and not all(keys):
+            raise ValueError("a real bug needs all three of `affected`, `fixed` and `report`")
 
 
 class Recipe(msgspec.Struct, forbid_unknown_fields=True):
@@ -71,7 +84,7 @@ class Recipe(msgspec.Struct, forbid_unknown_fields=True):
     system: str = ""
     """A built-in system to run, instead of the folder's system file."""
     switch: str = "mutant={mutant}"
-    """The argument of `--set` that selects a bug."""
+    """The argument of `--set` that selects a bug.  For a real bug, `{mutant}` stands for a release."""
 
 
 def folders() -> list[Path]:
@@ -114,7 +127,7 @@ def _digest(sources: list[Path]) -> str:
 
 
 def _run(step: str, command: list[str], folder: Path) -> None:
-    environment = os.environ | {"GOPROXY": "off", "GO111MODULE": "off", "PYTHON": sys.executable}
+    environment = os.environ | {"PYTHON": sys.executable}
     try:
         subprocess.run(command, cwd=folder, env=environment, timeout=STEP_S, check=True)
     except subprocess.SubprocessError:

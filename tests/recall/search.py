@@ -8,6 +8,8 @@ The rules:
     It then checks the runs that it had to stop, and those may be finds too.
 3.  The control repeats the find's plan and schedule without the bug.  It passes if it is no find, and not unknown.
     Only an unknown control gets another try.
+4.  For a real bug in a recipe, the control instead repeats the whole search on the fixed release, once.  It passes if
+    that search has no find, and at least one of its runs passed.
 
 Example: the third run of a campaign loses a write.  So does the control, and the find is not counted.
 """
@@ -33,6 +35,8 @@ from tests.recall.bugs import Bug
 DEFAULT_RUNS = CONTROL_TRIES = 2
 POLL_S = 1.0
 VERDICT_FILE = "results.json"
+CONTROL = "control"
+"""The subfolder for a search of the fixed release."""
 RUN_S, STOP_S = 1200, 180
 """Maximum number of seconds for a run, and for a command to end after SIGINT."""
 
@@ -46,6 +50,15 @@ def control_result(bug: Bug, control: Run) -> str:
     return (
         FAILED if bug.shows_in(control) else INCONCLUSIVE if control.verdict.valid_in_campaign == "unknown" else PASSED
     )
+
+
+def repeated_search_result(control: Attempt) -> str:
+    """Returns the result of a control that searched the fixed release.  Raises SearchError if it did not finish."""
+    if control.error:
+        raise SearchError(control.error)
+    if control.find:
+        return FAILED
+    return PASSED if PASSED in control.runs else INCONCLUSIVE
 
 
 def checked_runs(folder: Path) -> Iterator[Path]:
@@ -71,7 +84,9 @@ class Search:
                 self._run_campaign()
             else:
                 self._run_defaults()
-            if self._attempt.find and self._bug.cure:
+            if self._attempt.find and self._bug.control_repeats_search:
+                self._search_fixed_release()
+            elif self._attempt.find and self._bug.cure:
                 self._run_control()
         except SearchError as error:
             self._attempt.error = str(error)
@@ -124,6 +139,14 @@ class Search:
             self._attempt.controls.append(control_result(self._bug, self._run_once(f"control-{number}", *options)))
             if self._attempt.controls[-1] != INCONCLUSIVE:
                 break
+
+    def _search_fixed_release(self) -> None:
+        attempt, folder = self._attempt, self._folder / CONTROL
+        control = Attempt(attempt.bug, attempt.way, attempt.budget_s, attempt.seed, jobs=attempt.jobs)
+        control.folder = f"{attempt.folder}/{CONTROL}"
+        folder.mkdir()
+        Search(self._bug.on_fixed_release(), control, folder, self._interrupted).run()
+        attempt.controls.append(repeated_search_result(control))
 
     def _run_once(self, name: str, *options: str) -> Run:
         with self._command(name, "run", *options) as process:

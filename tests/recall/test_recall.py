@@ -18,13 +18,14 @@ from tests.findings.rows import FINDINGS, HERE, Run
 from tests.recall import attempts, libraries
 from tests.recall.__main__ import FILE, RECORDED, choose, main, parse, unsettled
 from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, RUNS, Attempt
-from tests.recall.bugs import REAL_BUGS, Bug, known_bugs
-from tests.recall.search import Search, control_result
+from tests.recall.bugs import REAL_BUGS, Bug, bug_of, known_bugs
+from tests.recall.search import Search, SearchError, control_result, repeated_search_result
 
 MUTANT = Bug("planted", "library", 1, "library.toml")
 LOSES_WRITES = replace(MUTANT, symptom=lambda run: "durability" in run.verdict.violated)
 GOOD, CUT_OFF = "good-run", "inconclusive-cut-off"
 TWO_LEADERS, LOST = "bad-two-leaders-in-one-epoch", "bad-acknowledged-value-lost"
+RELEASES = 'affected = "1.0"\nfixed = "1.1"\nreport = "https://example.com/1"\n'
 
 
 def run_of(history: str) -> Run:
@@ -88,6 +89,75 @@ def test_a_real_bug_is_not_credited_with_the_violation_of_another() -> None:
 def test_a_find_counts_only_if_its_control_passes(bug: Bug, history: str, result: str) -> None:
     assert control_result(bug, run_of(history)) == result
     assert Attempt(bug.name, RUNS, 0, find="run", controls=[result]).is_found == (result == PASSED)
+
+
+def bug_in_recipe(keys: str, folder: Path) -> Bug:
+    (folder / libraries.RECIPE).write_text(f'switch = "release={{mutant}}"\n[bugs.a]\ntitle = ""\nseed = 1\n{keys}')
+    return bug_of("a", "library", libraries.recipe_of(folder))
+
+
+def test_the_control_of_a_real_bug_in_a_recipe_differs_only_in_its_release(tmp_path: Path) -> None:
+    bug = bug_in_recipe(f'{RELEASES}options = ["--set", "lock=fair"]', tmp_path)
+    control = bug.on_fixed_release()
+    assert bug.options[2:] == ["--set", "release=1.0", "--set", "lock=fair"]
+    assert control.options[2:] == ["--set", "release=1.1", "--set", "lock=fair"]
+    assert bug.control_repeats_search
+    assert not (control.control_repeats_search or control.cure)
+    assert not bug_in_recipe("", tmp_path).control_repeats_search
+
+
+@pytest.mark.parametrize("key", ["affected", "fixed", "report"])
+def test_a_real_bug_needs_both_releases_and_a_report(key: str, tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="needs all three"):
+        bug_in_recipe(RELEASES.replace(key, f"# {key}"), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("keys", "finds"), [("", [TWO_LEADERS, LOST]), ('violates = ["durability"]', [LOST])], ids=["any", "violates"]
+)
+def test_which_failed_runs_show_a_real_bug_in_a_recipe(keys: str, finds: list[str], tmp_path: Path) -> None:
+    bug = bug_in_recipe(RELEASES + keys, tmp_path)
+    assert [history for history in (GOOD, CUT_OFF, TWO_LEADERS, LOST) if bug.shows_in(run_of(history))] == finds
+
+
+def test_a_run_that_looks_like_a_known_bug_can_show_a_real_bug_but_no_planted_one(tmp_path: Path) -> None:
+    file = HERE / "recorded" / "backoff.jsonl.gz"
+    run = Run(file, check(file))
+    assert bug_in_recipe(RELEASES, tmp_path).shows_in(run)
+    assert not bug_in_recipe("", tmp_path).shows_in(run)
+
+
+@pytest.mark.parametrize(
+    ("runs", "find", "result"),
+    [
+        ({PASSED: 1, INCONCLUSIVE: 2}, "", PASSED),
+        ({PASSED: 2, FAILED: 1}, "", PASSED),  # it violated a guarantee that `violates` does not list
+        ({PASSED: 2, FAILED: 1}, "run", FAILED),
+        ({INCONCLUSIVE: 3}, "", INCONCLUSIVE),
+    ],
+)
+def test_a_campaign_on_the_fixed_release_must_not_find_the_bug(runs: dict[str, int], find: str, result: str) -> None:
+    assert repeated_search_result(Attempt("a", CAMPAIGN, 600, runs=runs, find=find)) == result
+
+
+def test_an_interrupted_campaign_on_the_fixed_release_is_no_control() -> None:
+    with pytest.raises(SearchError, match="interrupted"):
+        repeated_search_result(Attempt("a", CAMPAIGN, 600, runs={PASSED: 1}, error="interrupted"))
+
+
+def test_each_recipe_builds_the_releases_of_its_real_bugs() -> None:
+    for folder in libraries.folders():
+        recipe = libraries.recipe_of(folder)
+        releases = {release for bug in recipe.bugs.values() if bug.affected for release in (bug.affected, bug.fixed)}
+        assert releases <= set(re.findall(r"\d+(?:\.\d+)+", recipe.build)), folder.name
+
+
+def test_the_edits_of_the_redisson_example_still_apply() -> None:
+    recipe = libraries.recipe_of(libraries.HERE / "redisson")
+    text = (libraries.ROOT / recipe.includes[0] / recipe.edits[0].file).read_text(encoding="utf-8")
+    for edit in recipe.edits:
+        text = edit.applied_to(text)
+    assert "getFairLock" in text
 
 
 def test_it_resumes_with_the_bugs_that_lack_such_a_result(tmp_path: Path) -> None:
