@@ -97,6 +97,7 @@ FILES: dict[str, Maker] = {
     "my-operator": _program,
     "bin/etcd": _program,
     "ssh_config": Path.touch,
+    "build/curator/target/latch.jar": Path.touch,
     "results/latest": _run("scenario"),
     "results/incident/latest": _incident,
     "RUN": _run("scenario"),
