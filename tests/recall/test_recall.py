@@ -102,7 +102,7 @@ def test_the_control_of_a_real_bug_in_a_recipe_differs_only_in_its_release(tmp_p
     assert bug.options[2:] == ["--set", "release=1.0", "--set", "lock=fair"]
     assert control.options[2:] == ["--set", "release=1.1", "--set", "lock=fair"]
     assert bug.control_repeats_search
-    assert not (control.control_repeats_search or control.cure)
+    assert (control.cure, control.control_repeats_search) == ("", False)
     assert not bug_in_recipe("", tmp_path).control_repeats_search
 
 
