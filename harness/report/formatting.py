@@ -49,9 +49,12 @@ def in_quotes(text: str, length_max: int = QUOTE_MAX) -> str:
     if len(text) <= length_max:
         return f'"{text}"'
     half = length_max // 2
-    # Each part ends between two words, unless it lies within a single word.
-    head = text[: half + 1].rpartition(" ")[0] or text[:half]
-    tail = text[-half - 1 :].partition(" ")[2] or text[-half:]
+    head, tail = text[: half + 1].rpartition(" ")[0], text[-half - 1 :].partition(" ")[2]
+    # Each part ends between two words, unless that would cost most of it.
+    if len(head) < half / 3:
+        head = text[:half]
+    if len(tail) < half / 3:
+        tail = text[-half:]
     return f'"{head} ... {tail}"'
 
 

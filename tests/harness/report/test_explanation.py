@@ -303,7 +303,7 @@ def test_a_one_way_partition_isolates_nobody() -> None:
 
 def test_a_long_quote_keeps_its_first_and_last_words() -> None:
     assert in_quotes("failed: " + "word\n" * 30 + "refused", 32) == '"failed: word ... word refused"'
-    assert in_quotes("a" * 30 + "b" * 30, 8) == '"aaaa ... bbbb"'
+    assert in_quotes("E " + "a" * 30 + " z", 16) == '"E aaaaaa ... aaaaaa z"'
 
 
 @pytest.mark.parametrize(("error", "is_unclear"), [("timed out", True), ("not the leader", False)])
