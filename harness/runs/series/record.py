@@ -129,6 +129,8 @@ def _is_certain(verdict: Verdict, result: Result) -> bool:
     if mild and verdict.counts["faults"] == verdict.counts["faults_verified"]:
         reasons = general | {reason.code for reason in result.inconclusive}
         return not reasons - {*mild, NOT_TESTED}
+    if mild and not verdict.failovers:  # the fault that did not take effect may be the one that mattered
+        return False
     return result.valid != "unknown" and not general
 
 

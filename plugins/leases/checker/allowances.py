@@ -9,7 +9,8 @@ pause, the length of a stall is the delay that it causes. A host's late wakeups 
 The rules:
 
 1.  A stall of at least half a lease covers its own time, and one grace period after it. Further stalls do not add
-    further grace periods.
+    further grace periods. The stall of a candidate that was only waiting covers nothing: if it began and ended while
+    the older leader was in office, it cannot be why that leader went on.
 2.  Shorter stalls cover nothing. Those from one lease before the period on add their lengths to the tolerance, up to
     half a lease.
 3.  If the lock service loses data, that time and the tail are covered. If work is observed by a probe, the service can
@@ -34,7 +35,6 @@ Example: the lease and the grace period are 15 s. A is paused from 0 to 25 s, an
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -87,6 +87,18 @@ class CandidateStall(NamedTuple):
         return self.is_verified and (is_whole or late_ns <= self.length_ns)
 
 
+class WaitingRival(NamedTuple):
+    """A period, in ns, in which a candidate did no work, and another was the leader throughout."""
+
+    host: str
+    since: int
+    until: int
+
+    def contains(self, stall: CandidateStall) -> bool:
+        """Returns True if this candidate had the stall, and only within this period."""
+        return stall.host == self.host and self.since < stall.since and stall.until < self.until
+
+
 class ClockSkew(NamedTuple):
     """A fault that may have skewed these hosts' clocks, by any amount, from `since` to `until`, in ns."""
 
@@ -114,13 +126,18 @@ def assumed_lease(lease: LeaseTerms) -> Reason:
     return Reason("lease-assumed", message)
 
 
-def allowance_for(table: Table, hosts: tuple[str, ...], since: int, until: int) -> LeaseAllowance:
+def allowance_for(
+    table: Table, hosts: tuple[str, ...], since: int, until: int, waited: WaitingRival | None = None
+) -> LeaseAllowance:
     """Decides whether faults explain why one or two candidates kept working from `since` to `until`, in ns.
 
+    Stalls within `waited` explain nothing.
     The result has an `uncertainty` if the answer differs between the best and the worst case.
     """
     near = since - lease_of(table).tail_ns
     stalls = [stall for host in hosts for stall in _stalls(table, host) if stall.since <= until and near <= stall.until]
+    if waited:
+        stalls = [stall for stall in stalls if not waited.contains(stall)]
     allowance, delays = _allowance_given(table, hosts, since, until, stalls), cpu.delays(table, hosts, near, until)
     if allowance.explained_by or allowance.uncertainty or not delays:
         return allowance
@@ -288,7 +305,7 @@ def _clock_skew(table: Table, fault: RecordedFault, hosts: frozenset[str]) -> Cl
     is_monotonic = any(readings.get(host, {}).get("mode") == "monotonic" for host in deciding)
     rates = [own["rate"] for own in readings.values() if isinstance(own.get("rate"), int | float)]
     # The size is exact, but only the measured rate tells a slow clock from a fast one.
-    rate = round(1 + math.copysign(size.drift, rates[0] - 1), 3) if rates and size and size.drift else None
+    rate = round(1 + (size.drift if rates[0] > 1 else -size.drift), 3) if rates and size and size.drift else None
     return ClockSkew(hosts, fault.since, fault.until, size, bool(fault.started and size), is_monotonic, rate)
 
 

@@ -230,6 +230,7 @@ def _divide(
             leadership.position,
             asked=leadership.asked,
             fresh_starts=leadership.fresh_starts,
+            resumed=leadership.resumed,
         )
     ]
     for previous, report in pairwise(leadership.work_reports):
@@ -247,6 +248,7 @@ def _divide(
                         [],
                         positions[report.index],
                         fresh_starts=leadership.fresh_starts,
+                        resumed=True,
                         unclear=within,
                     )
                 )

@@ -48,7 +48,13 @@ from onethrone.checker.model.wording import GuaranteeSummary
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.leases.checker import overlap_causes, simultaneous_wins
-from onethrone.plugins.leases.checker.allowances import ALLOWANCES, LeaseAllowance, allowance_for, wall_clock_faults
+from onethrone.plugins.leases.checker.allowances import (
+    ALLOWANCES,
+    LeaseAllowance,
+    WaitingRival,
+    allowance_for,
+    wall_clock_faults,
+)
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 from onethrone.plugins.leases.checker.leaderships import (
     CandidateLeadership,
@@ -66,7 +72,7 @@ LINE_DELAY_NS = 200_000_000
 BROKEN_UP = Reason("uncertain", "short stalls explain each overlap, but together they may be one long overlap")
 TURNS_UNCLEAR = "turns-unclear"
 WALL_CLOCK_ONLY = (
-    "changed only the candidates' wall clocks, which Go's timers and Java's System.nanoTime ignore; "
+    "changed only the wall clock of a candidate, which Go's timers and Java's System.nanoTime ignore; "
     'to test drift, write a schedule with mode = "monotonic"'
 )
 HOW_TO_TAKE_TURNS = "print LEAD each time you acquire the lock, and print ACT at least three times while you hold it"
@@ -195,7 +201,7 @@ def _suspects(table: Table) -> list[tuple[Overlap, LeaseAllowance]]:
     for overlap in overlaps(table):
         if overlap.until - overlap.since <= lease.tolerance_ns:
             continue
-        allowance = allowance_for(table, overlap.hosts, overlap.since, overlap.until)
+        allowance = allowance_for(table, overlap.hosts, overlap.since, overlap.until, _waiting_rival(table, overlap))
         if allowance.explained_by == "stalled":
             began, ended = chains.get(overlap.hosts, (-FOREVER, -FOREVER))
             if overlap.since - ended > lease.duration_ns:
@@ -205,6 +211,18 @@ def _suspects(table: Table) -> list[tuple[Overlap, LeaseAllowance]]:
                 allowance = allowance._replace(uncertainty=allowance.uncertainty or BROKEN_UP)
         suspects.append((overlap, allowance))
     return suspects
+
+
+def _waiting_rival(table: Table, overlap: Overlap) -> WaitingRival | None:
+    """Returns when the newer leader of an overlap waited behind the older, or None if that is not certain.
+
+    Before that, it may have won the lease and stalled, which would make it the stale one of the two.
+    """
+    lease, older, newer = lease_of(table), overlap.older, overlap.newer
+    # The older may have lost and regained the lease unnoticed, if the real lease is shorter or we only probe.
+    if lease.assumed or lease.probed or newer.resumed:
+        return None
+    return WaitingRival(newer.host, older.begun, newer.begun)
 
 
 def _uncertainty_about_turns(table: Table) -> Reason | None:
@@ -424,7 +442,7 @@ def _describe_slow_pace(summary: GuaranteeSummary) -> str:
 
 def _remark(summary: GuaranteeSummary) -> str:
     """Returns the sentences about harmless overlaps, and about what the run could not have noticed."""
-    clocks = f"The clock faults {WALL_CLOCK_ONLY}." if "wall_clock_faults" in summary.result.stats else ""
+    clocks = f"Faults {WALL_CLOCK_ONLY}." if "wall_clock_faults" in summary.result.stats else ""
     return " ".join(filter(None, (_describe_fenced(summary), _describe_slow_pace(summary), clocks)))
 
 

@@ -11,6 +11,7 @@ A finding keeps the evidence in its `numbers`, so that saved results can be word
     clock_error_s    the most that the skewed clock had gained or lost, if a clock explains it
     clock_rate       that clock's seconds per real second, if it drifted
     monotonic        1 if the monotonic clock was skewed too, and not only the wall clock
+    of_lock_service  1 if the clock belonged to the lock service, and not to one of the two candidates
 """
 
 from __future__ import annotations
@@ -54,10 +55,17 @@ def add_evidence(table: Table, overlap: ViolationRecord) -> None:
 
 
 def _clock_numbers(table: Table, overlap: ViolationRecord) -> dict[str, float]:
-    """Returns the numbers of the clock that was furthest off during an overlap, or {} if no skew has a known size."""
+    """Returns the numbers of the clock that was furthest off during an overlap, or {} if no skew has a known size.
+
+    A monotonic clock comes first, because the advice for a wall clock would not help against it.
+    """
     until = overlap.until or overlap.time
     near = clock_faults(table, overlap.servers, overlap.time - lease_of(table).tail_ns, until)
-    worst = max((skew for skew in near if skew.is_known), key=lambda skew: skew.error_ns(until), default=None)
+    worst = max(
+        (skew for skew in near if skew.is_known),
+        key=lambda skew: (skew.is_monotonic, skew.error_ns(until)),
+        default=None,
+    )
     if worst is None:
         return {}
     numbers = {"clock_error_s": seconds(worst.error_ns(until))}
@@ -65,6 +73,8 @@ def _clock_numbers(table: Table, overlap: ViolationRecord) -> dict[str, float]:
         numbers["clock_rate"] = worst.rate
     if worst.is_monotonic:
         numbers["monotonic"] = 1
+    if worst.hosts.isdisjoint(overlap.servers):
+        numbers["of_lock_service"] = 1
     return numbers
 
 
@@ -73,7 +83,9 @@ def cause(overlap: ViolationRecord) -> str | None:
     numbers = overlap.numbers
     if "clock_error_s" not in numbers:
         return ALLOWANCES.get(overlap.explained_by or "")
-    clock = "a monotonic clock" if "monotonic" in numbers else "a wall clock"
+    clock = f"a candidate's {'monotonic' if 'monotonic' in numbers else 'wall'} clock"
+    if "of_lock_service" in numbers:
+        clock = "the lock service's clock"
     error = format_duration(numbers["clock_error_s"])
     if "clock_rate" in numbers:
         return f"{clock} ran at {numbers['clock_rate']:g}x speed, and drifted by up to {error}"
@@ -95,7 +107,7 @@ def advice(overlap: ViolationRecord) -> str:
     if overlap.explained_by == "store-failover":
         return _STORE_FAILOVER_ADVICE
     if overlap.explained_by == "clock":
-        return _DRIFT_ADVICE if "monotonic" in overlap.numbers else _WALL_CLOCK_ADVICE
+        return _DRIFT_ADVICE if overlap.numbers.keys() & {"monotonic", "of_lock_service"} else _WALL_CLOCK_ADVICE
     if avoidable := deadline_advice(overlap):
         return f"{avoidable}. Only fencing tokens make the remaining unit harmless"
     return _ONE_UNIT_ADVICE if "units_of_work" in overlap.numbers else _FENCING_ADVICE

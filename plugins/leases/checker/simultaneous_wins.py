@@ -9,19 +9,21 @@ work can do damage, so this pattern is a warning, and never a failure:
 
 Correct programs can print the same lines, so there is no warning in these cases:
 
-1.  The program takes turns: at some time in the run, a leader gave up the lease although no fault had touched it or the
-    lock service since it began to wait. Then a very short turn is nothing unusual.
+1.  The program takes turns: at another time in the run, a leader gave up the lease without a crash, a stall, or a
+    recent fault on itself or the lock service. Then a very short turn is nothing unusual.
 2.  A fault or the end of the run stopped the candidate that worked only once. It may have released the lock.
-3.  The work is observed by a probe, which times it too coarsely.
+3.  The single line may be an old leader's last, delayed by a pause: no restart or `LEAD` line came before it.
+4.  The work is observed by a probe, which times it too coarsely.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import pairwise
 
+from onethrone.checker.facts import cpu
 from onethrone.checker.facts.intervals import Intervals
-from onethrone.checker.facts.table import Table, derived, last_until
+from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.interface import ViolationType
 from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import format_duration, seconds
@@ -30,8 +32,8 @@ from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.leases.checker.candidates import lease_of
 from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, leaderships, usual_pace_ns
 
-APART_MAX_NS = 100_000_000
-"""Wins that are further apart than this are never simultaneous, however slowly the candidates work."""
+APART_MIN_NS, APART_MAX_NS = 20_000_000, 100_000_000
+"""Wins are simultaneous within half a unit of work, but that time is kept between these two."""
 
 _ADVICE = (
     "Both probably believed that they held the lease. After your program acquires the lease, make it confirm that its "
@@ -42,7 +44,8 @@ _ADVICE = (
 def report(table: Table, findings: Findings) -> None:
     """Adds a warning to `findings` for each pair of simultaneous wins."""
     pairs = list(_simultaneous_wins(table))
-    if not pairs or _takes_turns(table):
+    suspects = {one for pair in pairs for one in pair if len(one.work_reports) == 1}
+    if not pairs or _takes_turns(table, suspects):
         return
     for first, second in pairs:
         wins, hosts = (first.work_reports[0], second.work_reports[0]), sorted((first.host, second.host))
@@ -62,9 +65,9 @@ def report(table: Table, findings: Findings) -> None:
 
 def _simultaneous_wins(table: Table) -> Iterator[tuple[CandidateLeadership, CandidateLeadership]]:
     """Yields consecutive leaderships of different hosts that began together, and of which one ended at once."""
-    if lease_of(table).probed:
+    if lease_of(table).probed or not usual_pace_ns(table):  # without a pace, a single unit of work is the rule
         return
-    apart_max_ns = min(APART_MAX_NS, usual_pace_ns(table) // 2)
+    apart_max_ns = min(max(APART_MIN_NS, usual_pace_ns(table) // 2), APART_MAX_NS)
     for first, second in pairwise(leaderships(table)):
         wins = (first.work_reports[0], second.work_reports[0])
         apart_ns = max(win.latest for win in wins) - min(win.earliest for win in wins)
@@ -77,24 +80,28 @@ def _gave_up_at_once(table: Table, leadership: CandidateLeadership) -> bool:
     """Returns True if a leadership has a single work report, and Onethrone did not end it."""
     first, *others = leadership.work_reports
     until = first.latest + usual_pace_ns(table)
-    if others or first.value.folded or until >= table.shutdown_at:
+    if others or first.value.folded or leadership.resumed or until >= table.shutdown_at:
         return False
     # A fault that ended before the report, such as a restart, did not stop the candidate.
     return not table.when("down", "stopping", of=leadership.host).may.touches(first.latest, until)
 
 
-def _takes_turns(table: Table) -> bool:
-    """Returns True if some leader gave up the lease, although no fault can have cost it the lease."""
-    last_work: dict[str, int] = {}
-    for leadership, following in pairwise(leaderships(table)):
-        host = leadership.host
-        started = last_until(table.by_host("started")[host], leadership.begun)
-        waits_since = max(last_work.get(host, 0), started.time if started else 0)
-        last_work[host] = leadership.work_reports[-1].time
-        has_given_up = leadership.lasted <= following.begun < table.shutdown_at
-        if has_given_up and not _faults_on(table, host).touches(waits_since, following.begun):
-            return True
-    return False
+def _takes_turns(table: Table, suspects: Collection[CandidateLeadership]) -> bool:
+    """Returns True if some leader other than the `suspects` gave up the lease of its own accord."""
+    return any(
+        leadership not in suspects and _is_free_handover(table, leadership, following.begun)
+        for leadership, following in pairwise(leaderships(table))
+    )
+
+
+def _is_free_handover(table: Table, leadership: CandidateLeadership, next_begins_at: int) -> bool:
+    """Returns True if a leadership ended before the next began, and nothing that we know of forced it to."""
+    host, span = leadership.host, (leadership.begun - lease_of(table).duration_ns, next_begins_at)
+    if not leadership.lasted <= next_begins_at < table.shutdown_at:
+        return False
+    exits = (op for op in table.by_host("stopped")[host] if leadership.begun <= op.time <= next_begins_at)
+    has_crashed = any(op.value.code != 0 for op in exits)
+    return not (has_crashed or _faults_on(table, host).touches(*span) or cpu.delays(table, [host], *span))
 
 
 @derived

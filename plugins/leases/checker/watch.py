@@ -28,8 +28,8 @@ The first rule that applies says how long the wait lasts, counted from the last 
 After the faults of a scenario, the fourth rule also waits for *hidden damage*. A holder that the faults or the lock
 service's outage have interrupted may have resumed on an old session, which the service keeps for one more lease. An old
 holder may resume when it reconnects. The next fault would make either overlap look like a failover, so the wait lasts
-until those sessions have expired and TCP has stopped backing off. Pairs of faults and written schedules do not wait for
-that, because their timing is the point.
+until those sessions have expired. It also gives a healed candidate one lease, or as long as TCP backs off. Pairs of
+faults and written schedules do not wait for that, because their timing is the point.
 
 With candidates that announce many turns, the second and fourth rules would never end the wait. So it ends with a turn
 that begins after a third of a lease, or after one and a half leases during a fault.
@@ -374,6 +374,9 @@ class LeaseFailoverWatch(Watch):
                 times.append(max(fault.until, self.live.joined_at) + expiry_ns)
             elif holder in _targets([fault]):
                 times.append(fault.until + expiry_ns)
+            elif all(fact.kind != "down" for fact in fault.effects):
+                # Its client reconnects after a delay of its own, which we do not know.
+                times.append(fault.until + lease_of(table).duration_ns)
         return max(times)
 
 

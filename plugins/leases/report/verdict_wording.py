@@ -82,7 +82,7 @@ def wording(verdict: Verdict) -> VerdictWording:
 def _clock_rows(verdict: Verdict) -> Iterator[TerminalRow]:
     """Yields a row that says which clock was changed, if a reader could overrate the run's clock faults."""
     if any("wall_clock_faults" in result.stats for result in verdict.results):
-        yield TerminalRow("Clocks", [f"The faults {WALL_CLOCK_ONLY}."], before="Not tested")
+        yield TerminalRow("Clocks", [f"Faults {WALL_CLOCK_ONLY}."], before="Not tested")
 
 
 def _fenced_overlaps(verdict: Verdict) -> Iterator[str]:

@@ -181,10 +181,8 @@ def test_a_scenario_watches_a_resumed_holder_until_its_old_session_has_expired(
     assert world.wait() == ("converged", end_s)
 
 
-@pytest.mark.parametrize(("holder", "end_s"), [("a", 8), ("b", 4)])
-def test_only_the_candidate_that_a_fault_hit_can_have_resumed_on_an_old_session(
-    world: World, holder: str, end_s: int
-) -> None:
+@pytest.mark.parametrize(("holder", "end_s"), [("a", 8), ("b", 5)])
+def test_a_healed_candidate_is_watched_for_longer_if_it_leads_again(world: World, holder: str, end_s: int) -> None:
     world.start("refuse", "working", "brief-refusal.1")
     world.work_spans = {}
     world.until(2)

@@ -188,7 +188,7 @@ def test_a_smaller_case_must_violate_its_guarantee_in_the_same_way(tmp_path: Pat
 
 def test_a_release_that_keeps_its_lease_through_a_short_fault_does_not_have_the_bug(tmp_path: Path) -> None:
     verdict = Run().works("n2", 1).isolates("n2", 5, 6, "refuse").checked(tmp_path)
-    assert verdict.valid == "unknown"
+    assert (verdict.valid, verdict.failovers) == (True, 0)
     assert outcome_of(verdict, "mutual-exclusion") == "held"
     assert outcome_of(verdict, "fencing-tokens") == "unknown", "it printed none"
 

@@ -469,6 +469,15 @@ def test_a_pause_does_not_explain_what_came_before_it(verdict_of: VerdictOf) -> 
     assert verdict_of(builder) == "overlap"
 
 
+@pytest.mark.parametrize(("assumed", "expected"), [(False, "overlap"), (True, "passed paused")])
+def test_the_pause_of_a_waiting_rival_does_not_excuse_the_leader(
+    assumed: bool, expected: str, verdict_of: VerdictOf
+) -> None:
+    builder = handover(stops_at=24, assumed=assumed)
+    builder.pause("n3", 12, 19)
+    assert verdict_of(builder) == expected
+
+
 def test_the_newer_candidate_can_be_the_stale_one(verdict_of: VerdictOf) -> None:
     builder = LeaseHistoryBuilder()
     builder.works("n2", 1, 5)

@@ -57,15 +57,21 @@ def test_fenced_work_gets_the_same_advice(stops_at: float, is_avoidable: bool, t
 
 def test_an_overlap_after_a_step_of_the_wall_clock_advises_a_monotonic_clock(tmp_path: Path) -> None:
     overlap = only_overlap(with_clock(tmp_path, "n2", {"delay_s": 30}, mode="wall", rate=1.0))
-    assert overlap.message.endswith("because a wall clock was off by up to 30.0 s")
+    assert overlap.message.endswith("because a candidate's wall clock was off by up to 30.0 s")
     assert overlap.advice.startswith("Measure the lease with a monotonic clock")
 
 
 def test_an_overlap_after_monotonic_drift_is_a_warning_that_gives_the_drift(tmp_path: Path) -> None:
     verdict = with_clock(tmp_path, "n2", {"drift": 0.5}, mode="monotonic", rate=0.4891)
     assert verdict.outcome == "warnings"
-    assert "a monotonic clock ran at 0.5x speed, and drifted by up to 5.0 s" in verdict.summary
+    assert "a candidate's monotonic clock ran at 0.5x speed, and drifted by up to 5.0 s" in verdict.summary
     assert "margin" in only_overlap(verdict).advice
+
+
+def test_a_candidate_is_not_told_to_fix_the_clock_of_the_lock_service(tmp_path: Path) -> None:
+    overlap = only_overlap(with_clock(tmp_path, "n1", {"delay_s": 30}, backend="vdso", rate=10**400))
+    assert overlap.message.endswith("because the lock service's clock was off by up to 30.0 s")
+    assert "monotonic" not in overlap.advice
 
 
 @pytest.mark.parametrize(
@@ -82,6 +88,6 @@ def test_the_result_says_if_only_wall_clocks_were_changed(
 ) -> None:
     verdict = with_clock(tmp_path, host, {"delay_s": 30}, **evidence)
     assert (
-        "only the candidates' wall clocks" in verdict.summary if is_said else "System.nanoTime" not in verdict.summary
+        "only the wall clock of a candidate" in verdict.summary if is_said else "System.nanoTime" not in verdict.summary
     )
     assert [row.label for row in wording(verdict).rows] == ["Clocks"] * is_said

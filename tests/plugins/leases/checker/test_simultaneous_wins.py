@@ -77,3 +77,32 @@ def test_a_program_that_takes_turns_may_have_a_very_short_one(tmp_path: Path) ->
     wins_once(builder, "n4", 31)
     wins_once(builder, "n3", 31.003)
     assert not warnings(finished(builder, tmp_path))
+
+
+def test_an_old_fault_does_not_hide_that_a_program_takes_turns(tmp_path: Path) -> None:
+    builder = LeaseHistoryBuilder()
+    builder.pause("n1", 2, 3)
+    builder.works("n2", 1, 14, lead=True)
+    builder.works("n3", 14.1, 30, lead=True)
+    builder.works("n4", 30.1, 30.1, lead=True)
+    builder.works("n3", 30.12, 34, lead=True)
+    assert not warnings(finished(builder, tmp_path))
+
+
+def test_a_leader_that_crashes_does_not_take_turns(tmp_path: Path) -> None:
+    builder = after_an_outage()
+    wins_once(builder, "n3", 31)
+    wins_once(builder, "n4", 31.003)
+    builder.works("n2", 42, 50, lead=True)
+    builder.restart("n2", 50.1)
+    builder.works("n3", 55, 70)
+    assert warnings(builder.finish(70).check(tmp_path)) == [("simultaneous-win", ["n3", "n4"])]
+
+
+def test_the_last_unit_of_a_paused_leader_is_no_win(tmp_path: Path) -> None:
+    builder = LeaseHistoryBuilder()
+    builder.works("n2", 1, 10)
+    builder.pause("n2", 10.1, 20.5)
+    builder.works("n2", 20.52, 20.52)
+    builder.works("n3", 20.55, 60)
+    assert not warnings(builder.finish(60).check(tmp_path))
