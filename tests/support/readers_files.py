@@ -96,6 +96,7 @@ FILES: dict[str, Maker] = {
     "mine.toml": _shown("schedules.md"),
     "my-operator": _program,
     "bin/etcd": _program,
+    "build/elector": _program,
     "ssh_config": Path.touch,
     "build/curator/target/latch.jar": Path.touch,
     "results/latest": _run("scenario"),
