@@ -116,5 +116,7 @@ class ServerClockFault(OnServers):
         clock = f"{join_names(hosts)}'s {noun}{'s' if many else ''}"
         if begins:
             change = f" ({value['change']})" if "change" in value else ""
+            if "rate" in value:
+                change = f" to {value['rate']}x speed"
             return f"{clock} {'are' if many else 'is'} skewed{change}"
         return f"{clock} {'run' if many else 'runs'} normally again"

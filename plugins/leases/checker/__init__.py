@@ -8,6 +8,7 @@ work. The voting servers, if there are any, only provide the lock service, which
     allowances          decides when a fault explains why a candidate kept working for too long
     overlap_causes      names that fault, and says what would have avoided the overlap
     simultaneous_wins   finds two winners of the lease, one of which worked only once
+    turns               tells whether the candidates take turns
     store_failovers     decides when a failover of the lock service can cost a lock
     access              decides which candidates can acquire the lease, and from when
     lease_stats         counts the leader changes, failovers and outages of a run

@@ -4,7 +4,7 @@ The statistics take the recorded timestamps at face value. An *outage* is a peri
 the final shutdown in which no candidate works as leader. A *leader change* is a leadership that follows another host's.
 It is a *failover* if verified faults left the old holder unable to work (`plugins.leases.checker.access`) between its
 last work report and the new holder's first. Without a lock service, being partitioned from all rivals counts as unable
-too.
+too. So does being degraded, as by a wrong clock, unless the candidates take turns and would have handed over anyway.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from onethrone.plugins.leases.checker.candidates import lease_of, link
 from onethrone.plugins.leases.checker.leaderships import leaderships, working
 from onethrone.plugins.leases.checker.run_part import candidates_of
 from onethrone.plugins.leases.checker.store_failovers import store_failovers
+from onethrone.plugins.leases.checker.turns import free_handovers
 
 FOLDED_MAX_NS = 30 * 10**9
 """The longest time for which a candidate's ACT lines can be collapsed without an op being written."""
@@ -118,4 +119,5 @@ def _disabled(table: Table, host: str) -> Intervals:
     for rival in set(candidates_of(table.run)) - {host}:
         isolated &= link(table, host, rival, *ON_LINKS).sure
     gray = access(table, "sure").where(lambda now: host in now.gray)
-    return isolated | gray | expected_able(table).where(lambda able: host not in able)
+    unable = expected_able(table).where(lambda able: host not in able)
+    return isolated | (unable - gray if free_handovers(table) else unable | gray)

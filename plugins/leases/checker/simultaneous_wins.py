@@ -9,8 +9,7 @@ work can do damage, so this pattern is a warning, and never a failure:
 
 Correct programs can print the same lines, so there is no warning in these cases:
 
-1.  The program takes turns: at another time in the run, a leader gave up the lease without a crash, a stall, or a
-    recent fault on itself or the lock service. Then a very short turn is nothing unusual.
+1.  The program takes turns at other times in the run (`turns`). Then a very short turn is nothing unusual.
 2.  A fault or the end of the run stopped the candidate that worked only once. It may have released the lock.
 3.  The single line may be an old leader's last, delayed by a pause: no restart or `LEAD` line came before it.
 4.  The work is observed by a probe, which times it too coarsely.
@@ -18,12 +17,10 @@ Correct programs can print the same lines, so there is no warning in these cases
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from itertools import pairwise
 
-from onethrone.checker.facts import cpu
-from onethrone.checker.facts.intervals import Intervals
-from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.facts.table import Table
 from onethrone.checker.interface import ViolationType
 from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import format_duration, seconds
@@ -31,6 +28,7 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.checker.violations.findings import Findings
 from onethrone.plugins.leases.checker.candidates import lease_of
 from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, leaderships, usual_pace_ns
+from onethrone.plugins.leases.checker.turns import free_handovers
 
 APART_MIN_NS, APART_MAX_NS = 20_000_000, 100_000_000
 """Wins are simultaneous within half a unit of work, but that time is kept between these two."""
@@ -45,15 +43,16 @@ def report(table: Table, findings: Findings) -> None:
     """Adds a warning to `findings` for each pair of simultaneous wins."""
     pairs = list(_simultaneous_wins(table))
     suspects = {one for pair in pairs for one in pair if len(one.work_reports) == 1}
-    if not pairs or _takes_turns(table, suspects):
+    if not pairs or not suspects.issuperset(free_handovers(table)):
         return
     for first, second in pairs:
         wins, hosts = (first.work_reports[0], second.work_reports[0]), sorted((first.host, second.host))
         apart_s = seconds(abs(wins[1].time - wins[0].time))
-        once = sorted(one.host for one in (first, second) if len(one.work_reports) == 1)
+        once = [one.host for one in (first, second) if len(one.work_reports) == 1]
         message = (
             f"{join_with_and(hosts)} both started working as leader at {seconds(wins[0].time)} s, within "
-            f"{format_duration(max(apart_s, 0.001))} of each other, and {join_with_and(once)} worked only once"
+            f"{format_duration(max(apart_s, 0.001))} of each other; "
+            f"{'each' if len(once) == 2 else once[0]} then stopped after one unit of work"
         )
         finding = findings.new(
             SIMULTANEOUS_WIN, message, [win.index for win in wins], hosts, wins[0].time, apart_s=apart_s
@@ -84,35 +83,6 @@ def _gave_up_at_once(table: Table, leadership: CandidateLeadership) -> bool:
         return False
     # A fault that ended before the report, such as a restart, did not stop the candidate.
     return not table.when("down", "stopping", of=leadership.host).may.touches(first.latest, until)
-
-
-def _takes_turns(table: Table, suspects: Collection[CandidateLeadership]) -> bool:
-    """Returns True if some leader other than the `suspects` gave up the lease of its own accord."""
-    return any(
-        leadership not in suspects and _is_free_handover(table, leadership, following.begun)
-        for leadership, following in pairwise(leaderships(table))
-    )
-
-
-def _is_free_handover(table: Table, leadership: CandidateLeadership, next_begins_at: int) -> bool:
-    """Returns True if a leadership ended before the next began, and nothing that we know of forced it to."""
-    host, span = leadership.host, (leadership.begun - lease_of(table).duration_ns, next_begins_at)
-    if not leadership.lasted <= next_begins_at < table.shutdown_at:
-        return False
-    exits = (op for op in table.by_host("stopped")[host] if leadership.begun <= op.time <= next_begins_at)
-    has_crashed = any(op.value.code != 0 for op in exits)
-    return not (has_crashed or _faults_on(table, host).touches(*span) or cpu.delays(table, [host], *span))
-
-
-@derived
-def _faults_on(table: Table, candidate: str) -> Intervals:
-    """Returns when a fault may have affected this candidate or the lock service, but not only other candidates."""
-    hosts = {candidate, *table.run.voters}
-    return Intervals(
-        (fault.since, fault.until)
-        for fault in table.faults
-        if any(fact.host in hosts and (not fact.peer or fact.peer in hosts) for fact in fault.effects)
-    )
 
 
 SIMULTANEOUS_WIN = ViolationType(

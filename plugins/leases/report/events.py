@@ -25,11 +25,12 @@ from onethrone.plugins.leases.tracker import leaderships_in
 
 def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
     """Yields an event for the start and for the end of each period of uninterrupted work."""
+    all_starts = sorted(span.since for span, _ in leaderships_in(timeline).spans())
     for host in timeline.contenders.hosts:
         leaderships = leaderships_in(timeline).of(host)
         starts = sorted(span.since for leadership in leaderships for span in leadership.spans)
         for leadership in leaderships:
-            yield from _work(leadership, starts, timeline)
+            yield from _work(leadership, starts, all_starts, timeline)
         yield from _work_while_down(host, timeline)
 
 
@@ -45,8 +46,13 @@ def _work_while_down(host: str, timeline: Timeline) -> Iterator[RunEvent]:
             )
 
 
-def _work(leadership: LeaseLeadership, starts: list[int], timeline: Timeline) -> Iterator[RunEvent]:
-    """Yields the events of one leadership. `starts` has the start of each period of work of its candidate."""
+def _work(
+    leadership: LeaseLeadership, starts: list[int], all_starts: list[int], timeline: Timeline
+) -> Iterator[RunEvent]:
+    """Yields the events of one leadership.
+
+    `starts` has the start of each period of work of its candidate, and `all_starts` has those of all candidates.
+    """
     host, token = leadership.host, _with_token(leadership.token)
     silence_ns = leaderships_in(timeline).silence_ns(host)
     run_ends_at = min(timeline.shutdown, timeline.now) - silence_ns
@@ -66,8 +72,9 @@ def _work(leadership: LeaseLeadership, starts: list[int], timeline: Timeline) ->
         else:
             end = "is last seen working as leader"
         yield change(span.until, span.last_op, end, "")
-        # Only a silence shows that the work has ended. Until then, the next report may still be on its way.
-        silent_at = span.until + silence_ns
+        # Only a silence or a rival's turn shows that the work has ended. Until then, a report may still be on its way.
+        next_turn = bisect(all_starts, span.until)
+        silent_at = min([span.until + silence_ns, *all_starts[next_turn : next_turn + 1]])
         if not timeline.between(host, span.until, silent_at) and following == bisect(starts, silent_at):
             yield change(silent_at, span.last_op, "", "is not working as leader")
 

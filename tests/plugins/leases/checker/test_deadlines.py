@@ -118,6 +118,19 @@ def test_a_service_that_exits_explains_only_a_failover_that_was_not_yet_late(
     assert builder.finish(120).check(tmp_path).violated == violated
 
 
+@pytest.mark.parametrize(("takes_turns", "failovers"), [(False, 1), (True, 0)])
+def test_a_degraded_holder_fails_over_unless_it_would_have_handed_over_anyway(
+    takes_turns: bool, failovers: int, tmp_path: Path
+) -> None:
+    builder = LeaseHistoryBuilder()
+    if takes_turns:
+        builder.works("n4", 1, 5, lead=True)
+    builder.works("n2", 5.2, 20, lead=True)
+    builder.effect("clock", [{"clock": ["n2"]}], 10, 30, hosts=["n2"], size={"delay_s": 60})
+    builder.works("n3", 20.2, 60, lead=True)
+    assert builder.finish(60).check(tmp_path).failovers == failovers
+
+
 @pytest.mark.parametrize(("victim", "at", "valid"), [("n2", 10, True), ("n4", 10, "unknown"), ("n2", 30, "unknown")])
 def test_a_lease_that_is_handed_over_freely_is_no_failover(victim: str, at: int, valid: Any, tmp_path: Path) -> None:
     builder = LeaseHistoryBuilder(run={"default_faults": True})

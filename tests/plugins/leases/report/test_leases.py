@@ -198,6 +198,15 @@ def test_work_that_outlives_its_candidate_is_an_event(tmp_path: Path, is_orphane
     assert "n2 works as leader;" in text, "it was the leader when it was killed"
 
 
+def test_candidates_that_take_quick_turns_are_not_all_called_leaders(tmp_path: Path) -> None:
+    script = Script()
+    for turn in range(60):
+        host, at = f"n{2 + turn % 3}", 3 + turn / 4
+        script.add(at, host, "lead", {}).works(host, at + 0.01, at + 0.21)
+    script.works("n4", 18, 40).works("n2", 30, 60).pause("n3", 16, 17)
+    assert "n2, n3 and n4 work as leader" not in str(opening(script, tmp_path))
+
+
 def test_a_failover_has_the_fields_and_the_causes_of_an_election(tmp_path: Path) -> None:
     script = (
         Script().works("n2", 3, 20, 1).add(20.1, "n2", "stopped", {"how": "exit", "code": 1}).works("n3", 30, 90, 2)
@@ -234,7 +243,7 @@ def test_the_bug_report_quotes_the_old_holder_and_keeps_limits_apart(tmp_path: P
     assert len(re.findall(r"renewal \d+ failed", report)) == 1
     assert len(re.findall(r"server.log:\d+  ACT", report)) > 1, "a late work report is no mere repetition"
     assert "Use fencing" not in report
-    assert "Use fencing" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
+    assert "fencing tokens" in run_markdown(scripts.limit().write(tmp_path), check(tmp_path))
 
 
 def test_a_known_bug_names_its_violation_if_the_explanation_is_of_another(tmp_path: Path) -> None:
