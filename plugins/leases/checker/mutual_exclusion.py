@@ -280,6 +280,7 @@ def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
     if lease_of(table).probed:  # A probe's report has only a window, and no line that could be late.
         return
     named: set[int] = set()
+    firsts = {leadership.work_reports[0].index for leadership in leaderships(table) if not leadership.resumed}
     for report, rival in _late_work_reports(leaderships(table)):
         hosts = (str(report.process), rival.host)
         allowance = allowance_for(table, hosts, max(rival.begun, earliest(report)), report.earliest - LINE_DELAY_NS)
@@ -287,7 +288,8 @@ def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
         if (allowance.explained_by not in allowed or allowance.uncertainty) and report.index not in named:
             named.add(report.index)
             seen = (
-                f"{report.process} printed one more ACT line at {seconds(report.time)} s, "
+                f"{report.process} printed {'a single' if report.index in firsts else 'one more'} ACT line "
+                f"at {seconds(report.time)} s, "
                 f"{format_age(seconds(report.time - rival.begun))} after {rival.host} had taken over"
             )
             if allowance.explained_by in allowed and allowance.uncertainty:

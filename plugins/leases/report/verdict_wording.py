@@ -45,7 +45,8 @@ _EXPLANATIONS = {
     ),
     "late-work-report": (
         "A candidate's last ACT line arrived after another candidate had taken over.",
-        "Print ACT more often, and flush each line.",
+        "Check that it cannot work without the lease, even once or while it shuts down. If it cannot, print ACT more "
+        "often, and flush each line.",
     ),
     "turns-unclear": ("The candidates may be taking turns.", "Print LEAD whenever a candidate becomes leader."),
     "too-few-work-reports": (

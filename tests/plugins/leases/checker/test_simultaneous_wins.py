@@ -79,6 +79,15 @@ def test_a_program_that_takes_turns_may_have_a_very_short_one(tmp_path: Path) ->
     assert not warnings(finished(builder, tmp_path))
 
 
+def test_a_single_unit_long_after_the_rival_began_is_named_as_such(tmp_path: Path) -> None:
+    builder = LeaseHistoryBuilder()
+    builder.works("n2", 1, 60)
+    builder.works("n3", 20, 20)
+    builder.kill("n3", 19.99, 30)
+    verdict = builder.finish(60).check(tmp_path)
+    assert (verdict.valid, "n3 printed a single ACT line at 20.0 s" in verdict.summary) == ("unknown", True)
+
+
 def test_an_old_fault_does_not_hide_that_a_program_takes_turns(tmp_path: Path) -> None:
     builder = LeaseHistoryBuilder()
     builder.pause("n1", 2, 3)
