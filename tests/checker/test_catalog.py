@@ -107,6 +107,7 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
         "gaps.py": {"refuse"},  # nor whether a partition does
         "scenario_evidence.py": {"step-down"},  # it has no effect
         "switchovers.py": {"step-down"},
+        "allowances.py": {"rate"},  # not the fault type, but a key in the evidence of a clock fault
     }
     by_file = {file: (strings(file) & fault_types) - allowed.get(file.name, set()) for file in files}
     assert {name: used for name, used in by_file.items() if used} == {}

@@ -315,7 +315,8 @@ def _describe(table: Table, overlap: Overlap, allowance: LeaseAllowance, finding
     """Builds the finding for an overlap, with its message and its explanation, without recording it."""
     older, newer = overlap.older, overlap.newer
     spans, allowance_s = _spans(table, overlap), seconds(allowance.covered_ns)
-    names = [f"{leadership.host} (leading since {seconds(leadership.begun)} s)" for leadership in (older, newer)]
+    # The recorded times, and not `begun`, so that they agree with the list of events.
+    names = [f"{one.host} (leading since {seconds(one.work_reports[0].time)} s)" for one in (older, newer)]
     message = _describe_overlap(names, names[1], spans)
     ops = [older.work_reports[0].index, newer.work_reports[0].index, older.work_reports[-1].index]
     finding = findings.new(

@@ -51,7 +51,7 @@ def report(table: Table, findings: Findings) -> None:
         once = [one.host for one in (first, second) if len(one.work_reports) == 1]
         message = (
             f"{join_with_and(hosts)} both started working as leader at {seconds(wins[0].time)} s, within "
-            f"{format_duration(max(apart_s, 0.001))} of each other; "
+            f"{_describe_apart(apart_s)} of each other; "
             f"{'each' if len(once) == 2 else once[0]} then stopped after one unit of work"
         )
         finding = findings.new(
@@ -85,13 +85,17 @@ def _gave_up_at_once(table: Table, leadership: CandidateLeadership) -> bool:
     return not table.when("down", "stopping", of=leadership.host).may.touches(first.latest, until)
 
 
+def _describe_apart(apart_s: float) -> str:
+    return format_duration(max(apart_s, 0.001))  # "within 0 ms" would claim more precision than we have
+
+
 SIMULTANEOUS_WIN = ViolationType(
     code="simultaneous-win",
     severity="high",
     title="two candidates won the lease at the same moment, and one worked only once",
     impact=lambda phrases: (
         f"{join_with_and(phrases.worst.servers)} both started working as leader within "
-        f"{format_duration(max(phrases.worst.numbers['apart_s'], 0.001))} of each other"
+        f"{_describe_apart(phrases.worst.numbers.get('apart_s', 0))} of each other"
     ),
     levels=ALWAYS_WARNING,
     needs_whole_run=True,

@@ -64,8 +64,7 @@ class LeaseSweep(SweepRules):
         else:
             script.sleep(OUTLASTS_LEASE)  # a degraded holder may keep its lease, so there is no failover to wait for
         script.stop(fault)
-        if probe.role != COORDINATORS:  # the next wait knows better when the lock service is back (`checker.watch`)
-            script.sleep(DETECTED)  # until the sessions from before the fault have expired
+        script.sleep(DETECTED)  # until the sessions from before the fault have expired
 
     def force_failover(self, script: ScenarioScript, probe: Probe, affected: str) -> None:
         if probe.role != COORDINATORS:

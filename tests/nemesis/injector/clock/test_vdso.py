@@ -178,7 +178,7 @@ def test_a_server_that_was_paused_inside_its_vdso_is_skewed_when_it_resumes(one:
         return int(counter.split()[-1], 16) in range(*(int(end, 16) for end in mapping.split()[0].split("-")))
 
     wait_for(pause_inside, "a pause catches it there", deadline_s=300)
-    assert one.ask("n1", "clock", fault="f2", change="freeze") == {"skewed_when_resumed": [pid]}
+    assert one.ask("n1", "clock", fault="f2", change="freeze") == {"skewed_when_resumed": [pid], "mode": "monotonic"}
     one.ask("n1", "undo", fault="f1")
     wait_for(lambda: rate(one, pid) == 0, "its clock stands still")
 
