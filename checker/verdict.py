@@ -181,7 +181,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         if self.failovers:
             tolerated.add(OUT_OF_TIME)
         else:
-            tolerated |= failovers.CODES
+            tolerated |= {*failovers.CODES, *self.election.mild_reasons}
         is_tolerated = all(reason.code in tolerated for reason in self.inconclusive)
         if self.valid == "unknown" and self.inconclusive and is_tolerated:
             return True

@@ -70,8 +70,8 @@ __all__ = [
     "simulate",
 ]
 
-_NOT_TRIED = ("no-fault", "no-change", "not-tested", "no-long-fault", "lead-never-moved")
-"""The codes of reasons that only say what a run did not try."""
+_NOT_TRIED = ("no-fault", "no-change", "not-tested")
+"""The codes of the core's reasons that only say what a run did not try."""
 
 
 class _Inconclusive(str):
@@ -175,7 +175,8 @@ class Run:
     @property
     def uncertainties(self) -> list[Reason]:
         """The reasons in `inconclusive`, except those that only mean something was not tried, such as `no-fault`."""
-        return [reason for reason in self.verdict.inconclusive if reason.code not in _NOT_TRIED]
+        not_tried = {*_NOT_TRIED, *self.verdict.election.mild_reasons}
+        return [reason for reason in self.verdict.inconclusive if reason.code not in not_tried]
 
     @property
     def untested(self) -> list[str]:

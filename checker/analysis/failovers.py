@@ -30,8 +30,8 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.checker.model.wording import describe_cluster
 
 NO_FAILOVER, NO_DEADLINE = "no-failover", "no-failover-deadline"
-CODES: Final = frozenset({NO_FAILOVER, NO_DEADLINE, "lead-never-moved", "no-long-fault"})
-"""The reason codes that an inconclusive run can have merely because it checked no failover."""
+CODES: Final = frozenset({NO_FAILOVER, NO_DEADLINE})
+"""The reason codes of a run that checked no failover. `ElectionKind.mild_reasons` has those of plug-ins."""
 
 
 def stats(table: Table) -> dict[str, int]:

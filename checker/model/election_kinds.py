@@ -36,8 +36,9 @@ class ElectionKind:
         leader_title: What to call the leader under test, in the same form as `server_title`.
         tests_servers: Whether the servers themselves are under test. If they only support the election, the rules
             about their number, their roles, their writes and their supporting services do not apply.
-        mild_reasons: The codes of inconclusive verdicts that only say that the faults were too mild. `shrink` and
-            `bisect` count such a run as passed, because they only ask whether that one schedule causes a violation.
+        mild_reasons: The codes of inconclusive verdicts that only say that the faults were too mild for a failover.
+            A campaign counts such a run as passed, because another run may have had one. So do `shrink` and `bisect`,
+            because they only ask whether that one schedule causes a violation.
         shrink_keeps_cause: If True, a shrunk case must show the same violation code, and faults are only removed, never
             changed. This is for elections in which different bugs violate the same guarantee.
     """

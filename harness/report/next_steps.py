@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from onethrone.checker.checks import checks_of
 from onethrone.checker.history import read
 from onethrone.checker.history.custom import PREFIX, is_custom
 from onethrone.checker.model.ledger import CLUSTER
@@ -46,7 +47,7 @@ ERROR_LINES_MAX = 20
 LONG_RUN_MINUTES = 30
 _STARVED = {"starved", "clock-error", "slow-boot"}
 _UNFINISHED = {"ended-early", "cut-off", "harness-failed"}
-_TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending", "no-long-fault"}
+_TOO_SHORT = {"not-tested", "no-recovery", "evidence-pending"}
 
 
 def known_finding(verdict: Verdict, timeline: Timeline) -> KnownFinding | None:
@@ -160,9 +161,15 @@ def _variations(folder: Path, verdict: Verdict) -> Iterator[NextStep]:
     elif verdict.valid is True:
         other_seed = seed % SEED_MAX + 1 if isinstance(seed, int) else 1
         yield NextStep.of("Try other faults", "run", "--plan", str(plan), "--seed", str(other_seed), *options)
-    elif {reason.code for reason in verdict.inconclusive} & _TOO_SHORT:
+    elif _was_too_short(verdict):
         limit_s = max(60, 2 * round(verdict.run.get("length_s", 0)))
         yield NextStep.of("Run for longer", "run", "--plan", str(plan), "--time-limit", str(limit_s), *options)
+
+
+def _was_too_short(verdict: Verdict) -> bool:
+    """Returns True if a longer run would avoid one of the reasons why this run is inconclusive."""
+    codes = _TOO_SHORT.union(*(checks.too_short_reasons for checks in checks_of(verdict.plugins)))
+    return any(reason.code in codes for reason in verdict.inconclusive)
 
 
 def _generates_faults(plan: Path) -> bool:

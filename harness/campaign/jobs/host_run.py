@@ -196,6 +196,7 @@ def _tested_too_little(verdict: Verdict, spec: JobSpec) -> bool:
     codes = {reason.code for reason in verdict.inconclusive}
     if spec.job.confirms or spec.omits_suspect_faults or (spec.job.repeats and OUT_OF_TIME in codes):
         return verdict.valid is not False
+    codes -= set(verdict.election.mild_reasons)
     for checks in checks_of(verdict.plugins):
         codes -= set(checks.too_short_reasons)
     return verdict.valid_in_campaign == "unknown" and codes <= TOO_SHORT_REASONS

@@ -27,7 +27,7 @@ class LeaseChecks(Checks):
     guarantees = (mutual_exclusion.GUARANTEE, fencing_tokens.GUARANTEE, lease_expiry.GUARANTEE, failover.GUARANTEE)
     scenario_evidence = EVIDENCE_CHECKS
     stops_before_faults = (TURNS_UNCLEAR,)
-    too_short_reasons = (NO_STORE_FAILOVER.code,)
+    too_short_reasons = (NO_STORE_FAILOVER.code, "no-long-fault")
 
     def untested(self, table: Table) -> Iterator[Reason]:
         """Yields a reason if the lock service crashed, or the candidates were not put to the test."""

@@ -1140,3 +1140,12 @@ def test_a_new_address_is_not_an_unknown_op(tmp_path: Path) -> None:
     builder = handover()
     builder.add("n1", "info", "address", {"address": "10.42.0.51"}, at=50)
     assert builder.check(tmp_path).notes == []
+
+
+def test_a_campaign_tolerates_a_run_whose_faults_were_too_mild(tmp_path: Path) -> None:
+    builder = LeaseHistoryBuilder(run=DEFAULT_FAULTS)
+    builder.works("n2", 1, 60)
+    builder.kill("n4", 10, 30)
+    verdict = builder.finish(60).check(tmp_path)
+    assert [reason.code for reason in verdict.inconclusive] == ["lead-never-moved"]
+    assert verdict.valid_in_campaign is True
