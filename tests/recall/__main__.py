@@ -119,7 +119,10 @@ def show(bugs: Sequence[Bug], made: Sequence[Attempt]) -> int:
             print("\n".join(attempt.line for attempt in made if attempt.bug == name) or f"{name:28} not tried")
     found = [name for name, attempt in last.items() if attempt.is_found]
     expected = [bug.name for bug in bugs if bug.name in last and should_find(bug, last[bug.name])]
-    problems = [f"the control of {name} failed" for name, attempt in last.items() if FAILED in attempt.controls]
+    # A fixed release can have other bugs. If that is why a bug is a known miss, its failed control is no news.
+    known = {bug.name for bug in bugs if bug.control_repeats_search and not bug.is_expected}
+    failed = [name for name, attempt in last.items() if FAILED in attempt.controls and name not in known]
+    problems = [f"the control of {name} failed" for name in failed]
     if len(found) < len(expected):
         missed = ", ".join(name for name in expected if name not in found)
         problems.append(f"expected to find {len(expected)}, but found {len(found)} (missed: {missed})")

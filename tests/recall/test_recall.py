@@ -16,7 +16,7 @@ from onethrone.harness.results import verdict_file
 from tests.findings.__main__ import PAGE
 from tests.findings.rows import FINDINGS, HERE, Run
 from tests.recall import attempts, libraries
-from tests.recall.__main__ import FILE, RECORDED, choose, main, parse, unsettled
+from tests.recall.__main__ import FILE, RECORDED, choose, main, parse, show, unsettled
 from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, RUNS, Attempt
 from tests.recall.bugs import REAL_BUGS, Bug, bug_of, known_bugs
 from tests.recall.search import Search, SearchError, control_result, repeated_search_result
@@ -143,6 +143,14 @@ def test_a_campaign_on_the_fixed_release_must_not_find_the_bug(runs: dict[str, i
 def test_an_interrupted_campaign_on_the_fixed_release_is_no_control() -> None:
     with pytest.raises(SearchError, match="interrupted"):
         repeated_search_result(Attempt("a", CAMPAIGN, 600, runs={PASSED: 1}, error="interrupted"))
+
+
+@pytest.mark.parametrize(("is_real", "is_expected", "code"), [(True, False, 0), (True, True, 1), (False, False, 1)])
+def test_a_failed_control_is_an_error_unless_it_is_why_a_real_bug_is_a_known_miss(
+    is_real: bool, is_expected: bool, code: int
+) -> None:
+    bug = replace(MUTANT, control_repeats_search=is_real, is_expected=is_expected)
+    assert show([bug], [Attempt(bug.name, CAMPAIGN, 600, find="run", controls=[FAILED])]) == code
 
 
 def test_each_recipe_builds_the_releases_of_its_real_bugs() -> None:
