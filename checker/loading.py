@@ -10,7 +10,16 @@ from collections.abc import Collection, Iterable, Iterator
 from operator import attrgetter
 from typing import Any
 
-from onethrone.checker.deadlines import boots, common, leaders, majority, replica_gaps, step_downs, writes
+from onethrone.checker.deadlines import (
+    boots,
+    common,
+    leaders,
+    majority,
+    replica_gaps,
+    step_downs,
+    stuck_leaders,
+    writes,
+)
 from onethrone.checker.deadlines import members as member_gaps
 from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.facts import members, replicas, restarts, servers, services, sizes, uncertainties
@@ -53,6 +62,7 @@ GAP_RULES: tuple[GapRule[Any], ...] = (
     *catch_up.RULES,
     *service_recovery.RULES,
     *replica_gaps.RULES,
+    *stuck_leaders.RULES,
 )
 """The core's rules for deadlines. Their order matters only in the docs."""
 

@@ -16,6 +16,7 @@ The other modules define the types of gaps and their rules. A plug-in does the s
 
     leaders, step_downs, boots   no agreed leader; a leader without a quorum; a slow start
     writes, forwarding           no acknowledged write in the cluster, or through one member
+    stuck_leaders                no acknowledged write from a leader that others could have replaced
     replica_gaps                 the gaps of a primary and its replicas
     common, majority, members    rules that several types of gaps share
     unclear_times                why the start or end of a gap is uncertain

@@ -9,7 +9,7 @@ An attempt counts only if it went through a member of the majority, or through t
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -41,13 +41,7 @@ class WriteGap(MajorityGap, RequestGap):
 
     def idle(self, table: Table) -> Intervals:
         """Returns the times outside the series of failed attempts."""
-        pause_ns = longest_pause_ns(table.run)
-        # A series may have begun before this piece, as early as in the instant of the last acknowledgement.
-        since, until = writes.served(table).gaps(0, self.until)[-1]
-        failures = failed_attempts(table, since - 1, writes.served(table).first_from(until))
-        # Padding merges attempts that are less than a pause apart into one series. It is then taken off again.
-        padded = Intervals((one.since, one.until + pause_ns) for one in failures if one.counts)
-        return self.outside(Intervals((start, end - pause_ns) for start, end in padded))
+        return self.outside(series(table, (one for one in failures_around(table, self) if one.counts)))
 
 
 def gaps(table: Table) -> Iterator[WriteGap]:
@@ -64,7 +58,7 @@ def writable_periods(table: Table, majorities: StepFunction[HealthyMajority | No
     for span in _writing(table):
         for since, until, majority in majorities.within(*span):
             if majority and not majority.is_read_only:
-                for reachable in _unreachable(table, majority.hosts, "may").gaps(since, until):
+                for reachable in unreachable(table, majority.hosts, "may").gaps(since, until):
                     yield Gap(majority.hosts, *reachable, deadline_ns(table.run))
 
 
@@ -90,6 +84,8 @@ class FailedAttempt(NamedTuple):
     op: Op
     counts: bool
     """Whether the attempt should have succeeded, and the client itself was not stalled."""
+    was_stalled: bool = False
+    """Whether the client took more than twice its timeout, so that the failure may be its own."""
 
 
 def failed_attempts(table: Table, since: int, until: int) -> list[FailedAttempt]:
@@ -101,8 +97,24 @@ def failed_attempts(table: Table, since: int, until: int) -> list[FailedAttempt]
         had_to_succeed = must_serve(table, op.server, invoke.time) and must_serve(
             table, op.server, min(end, until - 1), has_led=True
         )
-        failures.append(FailedAttempt(invoke.time, end, op, had_to_succeed and took_ns <= 2 * timeout_ns))
+        was_stalled = took_ns > 2 * timeout_ns
+        failures.append(FailedAttempt(invoke.time, end, op, had_to_succeed and not was_stalled, was_stalled))
     return failures
+
+
+def failures_around(table: Table, gap: Gap) -> list[FailedAttempt]:
+    """Returns the failed attempts between the acknowledged writes before and after a gap."""
+    # A series may have begun before this gap, as early as in the instant of the last acknowledgement.
+    since, until = writes.served(table).gaps(0, gap.until)[-1]
+    return failed_attempts(table, since - 1, writes.served(table).first_from(until))
+
+
+def series(table: Table, failures: Iterable[FailedAttempt]) -> Intervals:
+    """Returns the times at which these attempts followed each other without too long a pause."""
+    pause_ns = longest_pause_ns(table.run)
+    # Padding merges attempts that are less than a pause apart into one series. It is then taken off again.
+    padded = Intervals((one.since, one.until + pause_ns) for one in failures)
+    return Intervals((start, end - pause_ns) for start, end in padded)
 
 
 def must_serve(table: Table, server: str | None, time: int, *, has_led: bool = False) -> bool:
@@ -138,7 +150,7 @@ def _handovers(table: Table) -> Intervals:
 
 
 @derived
-def _unreachable(table: Table, hosts: frozenset[str], view: View) -> Intervals:
+def unreachable(table: Table, hosts: frozenset[str], view: View) -> Intervals:
     """Returns the times at which a fault kept the writers from a leader among these hosts."""
     isolation = [(fact.host, extent.seen(view)) for fact, extent in table.rows("no-clients") if fact.host in hosts]
     blocked = union(times & table.when("leads", of=host).may for host, times in isolation)
@@ -149,7 +161,7 @@ def _unreachable(table: Table, hosts: frozenset[str], view: View) -> Intervals:
 
 def _blocked(table: Table, gap: WriteGap, view: View) -> Intervals:
     periods = gap.expected(table)
-    return union(_unreachable(table, one.hosts, view).within(since, until) for since, until, one in periods if one)
+    return union(unreachable(table, one.hosts, view).within(since, until) for since, until, one in periods if one)
 
 
 RULES = (

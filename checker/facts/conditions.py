@@ -122,6 +122,7 @@ class Conditions:
         self.stopped = self.hosts("down", "paused", "stopped")
         self.offline = self.stopped | self.hosts("absent")
         self._drops = {(fact.host, fact.peer) for fact in self._by_kind["drops"]}
+        self._links = [fact for kind in ON_LINKS for fact in self._by_kind[kind]]
 
     def hosts(self, *kinds: str) -> Hosts:
         """Returns the hosts for which a fact of one of these kinds holds."""
@@ -140,7 +141,7 @@ class Conditions:
     def majority(self) -> HealthyMajority | None:
         """The union of all healthy majorities, or None if there is no healthy majority."""
         recovering = self.hosts("recovering")
-        links = [fact for kind in ON_LINKS for fact in self._by_kind[kind] if {fact.host, fact.peer} <= self.voters]
+        links = [fact for fact in self._links if {fact.host, fact.peer} <= self.voters]
         joining = self.hosts("joining")
         hosts = _connected(self.healthy - recovering, links, lambda some: self.quorum.is_quorum(some - joining))
         if not hosts:
@@ -152,6 +153,11 @@ class Conditions:
         lingering = {host for host in self.hosts("removed") - self.offline if self._can_disturb(host, hosts)}
         undecided = self.hosts("undecided") & (self.voters if gray else hosts)
         return HealthyMajority(hosts, frozenset(gray), frozenset(lingering), undecided)
+
+    def successors(self, leader: str) -> Hosts:
+        """Returns the healthy, connected servers that could commit writes without `leader`, if there are enough."""
+        others = self.healthy & self.settled - self.hosts("recovering") - {leader}
+        return _connected(others, self._links, self.quorum.is_quorum)
 
     def _can_disturb(self, host: str, others: Hosts) -> bool:
         """Returns True if packets get through in at least one direction between `host` and any of `others`."""
@@ -256,7 +262,6 @@ class PrimaryConditions(Conditions):
         self.primary = min(self.hosts("primary"), default="")
         self._replicas = self.voters - {self.primary}
         self._fit = self.healthy - self.hosts("recovering", "diverged")
-        self._links = [fact for kind in ON_LINKS for fact in self._by_kind[kind]]
         # A primary that is offline but not stopped is booting again, and may still have its lock.
         self._may_hold_lock = self.settings.holds_lock and self.primary in self.offline - self.stopped
         self._needed = min(rules.coordinators_needed, len(rules.coordinators))
@@ -297,6 +302,28 @@ class PrimaryConditions(Conditions):
             told = {host for host in backed if self._linked_with(host, self._deciding) == self._deciding}
             return self._majority(reached & {primary, *told, *self.hosts("caught-up")}, frozenset([primary]))
         return None
+
+    def successors(self, leader: str) -> Hosts:
+        """Returns the backed replicas, if one of them is eligible and reaches as many others as a write needs.
+
+        They need not have caught up, because a partition from the primary ends that status. A `leader` that is not the
+        primary, or that may not stay primary, has no successors: the rules for a failover apply to it.
+        """
+        if leader != self.primary or not self.leaders([Party(leader, self.voters)]):
+            return NOBODY
+        backed = frozenset(filter(self.is_backed, self._fit - {leader}))
+        eligible = self._replicas.difference(self.settings.ineligible)
+        if not self.hosts("standby") & eligible <= backed:
+            return NOBODY
+        heirs = (host for host in backed & eligible if not self.lacks_replicas(host, backed))
+        return frozenset(one for host in heirs for one in self._linked_with(host, backed))
+
+    def lacks_replicas(self, host: str, among: Hosts) -> bool:
+        """Returns True if `host` has good links to fewer healthy replicas `among` these than a write needs."""
+        reached = self._linked_with(host, among & self._fit - {host})
+        if self.settings.synchronous:
+            reached = reached.difference(self.settings.ineligible)
+        return len(reached) < self.settings.replicas_required
 
     def _is_failover_due(self, backed: Hosts) -> bool:
         """Returns True if the primary is offline or isolated, and one of the `backed` replicas should replace it."""
@@ -410,11 +437,21 @@ class MarkedConditions(PrimaryConditions):
         if self.primary and not self._has_lost_primary and self.primary not in hosts:
             return None
         needed = hosts | (self.rules.coordinators - self.voters)
-        is_disturbed = needed & self.hosts(*IMPAIRING) or any({link.host, link.peer} <= needed for link in self._links)
         # A member that is only partly cut off might win an election, or keep a lock.
-        if is_disturbed or not self.quorum.is_quorum(hosts) or self.within_reach(needed) != needed:
+        if self._is_disturbed(needed) or not self.quorum.is_quorum(hosts) or self.within_reach(needed) != needed:
             return None
         return HealthyMajority(hosts, frozenset(), NOBODY, NOBODY, self.primary, needed & self.rules.coordinators)
+
+    def successors(self, leader: str) -> Hosts:
+        """Returns the replicas, if they are a quorum with no fault among them and all the coordinators."""
+        needed = self._replicas | (self.rules.coordinators - self.voters)
+        if self._is_disturbed(needed) or not self.quorum.is_quorum(self._replicas):
+            return NOBODY
+        return super().successors(leader)
+
+    def _is_disturbed(self, hosts: Hosts) -> bool:
+        """Returns True if one of these hosts is impaired, or a link between two of them has a fault."""
+        return bool(hosts & self.hosts(*IMPAIRING)) or any({link.host, link.peer} <= hosts for link in self._links)
 
     @property
     def _has_lost_primary(self) -> bool:

@@ -11,6 +11,8 @@ The rules:
     guarantee was not tested.
 3.  If followers forwarded writes before the faults, each member has a deadline of its own
     (`checker.deadlines.forwarding`).
+4.  An outage that the rules allow is still a warning if one leader kept its role, and the other servers could have
+    committed writes without it (`checker.deadlines.stuck_leaders`).
 """
 
 from __future__ import annotations
@@ -21,24 +23,27 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from onethrone.checker.deadlines import forwarding, leaders
-from onethrone.checker.deadlines.comparison import GapPiece, compare
+from onethrone.checker.deadlines import forwarding, leaders, stuck_leaders
+from onethrone.checker.deadlines.comparison import GapComparison, GapPiece, compare
 from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.deadlines.writes import FailedAttempt, deadline_ns, failed_attempts, gaps, writable_periods
 from onethrone.checker.facts import clients, dns, writes
 from onethrone.checker.facts.conditions import (
     NOBODY,
+    PrimaryConditions,
     certain_majority,
     conditions,
 )
-from onethrone.checker.facts.table import Table
+from onethrone.checker.facts.intervals import Intervals, Span
+from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.guarantees.details.recovery_phases import was_skipped
 from onethrone.checker.history.custom import PREFIX
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
+from onethrone.checker.model.levels import ALWAYS_WARNING
 from onethrone.checker.model.results import DNS_FAULT, Reason, Result, ViolationRecord, not_reported, seconds
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.model.wording import Phrases
-from onethrone.checker.text.plural import plural
+from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations import dns_outages, gray_faults
 from onethrone.checker.violations.findings import Findings
 
@@ -84,6 +89,7 @@ def check(table: Table) -> Result:
         untested = "no recovery phase had a healthy majority"
     reasons += _check_members(table, findings)
     _check_dns_faults(table, findings, waits.missed)
+    _check_stuck_leaders(table, findings, waits)
     result = findings.result(stats | {"longest_gap_s": waits.longest_s}, reasons, untested)
     result.dns_outages = [outage for wait in waits.met for outage in _dns_outages(table, wait.gap)]
     return result
@@ -111,6 +117,44 @@ def _check_members(table: Table, findings: Findings) -> list[Reason]:
             message = f"writes through {host} were still failing when the run ended, although all faults were healed"
             reasons.append(Reason("no-recovery", message, (host,)))
     return reasons
+
+
+# ---- leaders that cannot commit --------------------------------------------------------------------------------------
+
+
+def _check_stuck_leaders(table: Table, findings: Findings, waits: GapComparison) -> None:
+    """Adds a warning for each leader that acknowledged no write and was not replaced, or notes it as unproven."""
+    reported = [wait.worst_case.gap.span for wait in (*waits.overdue, *leaders.compared(table).overdue)]
+    reported += [(one.since or one.time, one.until or 0) for one in findings.proven if one.code == NOT_SERVING.code]
+    stuck = compare(table, stuck_leaders.gaps(table, Intervals([*reported, *_leaderless_in_dns_faults(table)])))
+    findings.add_sums(GapComparison(missed=stuck.missed))
+    for wait, uncertainty in stuck.overdue.items():
+        assert isinstance(wait.gap, stuck_leaders.StuckLeaderGap)
+        failures = [one for one in wait.gap.failures(table) if wait.since <= one.until and one.since < wait.until]
+        if failures:  # A leader that nobody asked to write is not even possibly stuck.
+            findings.append(_stuck_leader(table, findings, wait, wait.gap.leader, failures), (), uncertainty)
+
+
+def _stuck_leader(
+    table: Table, findings: Findings, wait: GapPiece, leader: str, failures: list[FailedAttempt]
+) -> ViolationRecord:
+    """Returns a `stuck-leader` finding, which names the setting if the leader lacked the replicas that it requires."""
+    others = join_with_and(sorted(wait.gap.hosts - {leader}, key=table.run.sid))
+    message = (
+        f"{leader} acknowledged no write for {wait.describe_length()} ({wait.describe_deadline()}) and stayed "
+        f"{table.run.words.leader}, although {others} could have taken over{_describe_error(failures)}"
+    )
+    finding = findings.new_miss(STUCK_LEADER, message, _proof(failures), wait)
+    finding.leader = leader
+    now = conditions(table, "sure").at(wait.overdue_at)
+    if isinstance(now, PrimaryConditions) and now.lacks_replicas(leader, now.voters):
+        name, required = now.settings.replicas_name, plural(now.settings.replicas_required, "replica")
+        finding.message += f"; {leader} could not reach the {required} that {name} requires"
+        finding.advice = (
+            f"{name} makes {leader} wait for {required}, and losing them caused no failover. Alert on failed writes, "
+            f"and fail over by hand. Relax {name} only if you prefer lost writes to such an outage"
+        )
+    return finding
 
 
 # ---- whether writes were tested --------------------------------------------------------------------------------------
@@ -223,12 +267,16 @@ def _describe_error(failures: list[FailedAttempt]) -> str:
 def _check_dns_faults(table: Table, findings: Findings, overdue: list[GapPiece]) -> None:
     """Adds a warning for each long time without a write during DNS faults, unless another finding already covers it."""
     reported = [(wait.since, wait.until) for wait in (*overdue, *leaders.compared(table).missed)]
-    leaderless = [
-        (one.time, one.until or 0) for one in dns_outages.leadership_outages(table) if one.code == "no-leader"
-    ]
-    reported += [(since, until) for since, until in leaderless if until - since > table.run.convergence_ns]
+    reported += _leaderless_in_dns_faults(table)
     outages = dns_outages.write_outages(table)
     dns_outages.add_warnings(table, findings, NOT_SERVING, outages, deadline_ns(table.run), reported)
+
+
+@derived
+def _leaderless_in_dns_faults(table: Table) -> list[Span]:
+    """Returns the times without a leader during DNS faults that `convergence` warns about."""
+    spans = [(one.time, one.until or 0) for one in dns_outages.leadership_outages(table) if one.code == "no-leader"]
+    return [(since, until) for since, until in spans if until - since > table.run.convergence_ns]
 
 
 def _dns_outages(table: Table, gap: Gap) -> list[ViolationRecord]:
@@ -266,13 +314,25 @@ NOT_FORWARDING = ViolationType(
     extent=by_number("duration_s"),
     data_fault_rule="refusal",
 )
+STUCK_LEADER = ViolationType(
+    code="stuck-leader",
+    severity="medium",
+    title="a leader could not commit writes, and was not replaced",
+    impact=lambda of: (
+        f"No write succeeded for {of.duration}, and {of.worst.leader} was not replaced as {of.words.leader}"
+    ),
+    rank=30,
+    extent=by_number("duration_s"),
+    data_fault_rule="refusal",
+    levels=ALWAYS_WARNING,
+)
 
 GUARANTEE = Guarantee(
     name="availability",
     statement="A majority that is up, not paused and fully connected acknowledges a write within the deadline.",
     category="liveness",
     check=check,
-    violation_types=(NOT_SERVING, NOT_FORWARDING),
+    violation_types=(NOT_SERVING, NOT_FORWARDING, STUCK_LEADER),
     needs=("clients", "deadlines"),
     declared_with="convergence",
     stat_labels={"deadline_s": "deadline", "longest_gap_s": "longest time counted against the deadline"},

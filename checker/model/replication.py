@@ -70,6 +70,11 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
         return self.ineligible_setting or ("nofailover" if self.holds_lock else "replica-priority 0")
 
     @property
+    def replicas_name(self) -> str:
+        """The name of the setting behind `replicas_required`, with a default like that of `ineligible_name`."""
+        return self.replicas_setting or ("synchronous_mode_strict" if self.synchronous else "min-replicas-to-write")
+
+    @property
     def marker(self) -> str | None:
         """A phrase such as "the label role=primary", or None if the servers report their own roles."""
         return f"the {self.marker_type} {self.marker_name}" if self.marker_name else None

@@ -137,8 +137,7 @@ def _checks(run: RunOp, settings: Replication) -> Iterator[tuple[str, SettingChe
     if settings.synchronous and settings.lossless_setting:
         yield settings.lossless_setting, _check_lossless
     if settings.replicas_required:
-        usual = "synchronous_mode_strict" if settings.synchronous else "min-replicas-to-write"
-        yield settings.replicas_setting or usual, _check_required_replicas
+        yield settings.replicas_name, _check_required_replicas
     if settings.rewinds and settings.rewind_setting:
         yield settings.rewind_setting, _check_rewind
 

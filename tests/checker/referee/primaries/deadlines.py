@@ -74,6 +74,28 @@ def availability(run: Run) -> Iterator[Finding]:
             yield Finding("not-serving", is_certain=False)
 
 
+def stuck_leaders(run: Run) -> Iterator[Finding]:
+    """It is certain if clients kept trying, and no other finding can cover the outage. Otherwise it is left open."""
+    for period in periods(run, lambda moment: (others := duties.successors(run, moment)) and (moment.primary, others)):
+        since, until = period[0].since, period[-1].until
+        times = [since, *(write.answered_at for write in run.acknowledged if since < write.answered_at < until), until]
+        for time, later in pairwise(times):
+            if later - time > run.deadline_s:
+                yield Finding("stuck-leader", is_certain=_is_certainly_stuck(run, period[0].primary, time, later))
+
+
+def _is_certainly_stuck(run: Run, primary: str, since: float, until: float) -> bool:
+    tries = [write.sent_at for write in run.writes if write.server == primary and since < write.sent_at < until]
+    if not tries or any(later - time > run.deadline_s / 3 for time, later in pairwise(tries)):
+        return False
+    for moment in run.within(tries[0], tries[-1]):
+        due = duties.duty(run, moment)
+        if not (due and due.is_read_only and duties.is_met(run, moment, due)) or moment.leading != {primary}:
+            return False
+    timeout_s: float = run.value["client_timeout_s"]
+    return tries[-1] - tries[0] > run.deadline_s + timeout_s
+
+
 def stepping_down(run: Run) -> Iterator[Finding]:
     for host in run.members:
 

@@ -115,6 +115,25 @@ def _is_read_only(run: Run, moment: Moment, hosts: Hosts, is_gray: bool) -> bool
     return bool(len(hosts - useless) <= required or (required and is_gray) or waits_for_standby)
 
 
+def successors(run: Run, moment: Moment) -> Hosts:
+    """The replicas that could commit writes without a primary that is running, leads, and may stay."""
+    faults, primary = moment.faults, moment.primary
+    if primary not in moment.leading - moment.offline or not may_stay(run, moment, primary):
+        return NOBODY
+    due = duty(run, moment)
+    if is_isolated(run, moment, primary) and not (due and primary in due.hosts):
+        return NOBODY
+    healthy = run.members - moment.offline - moment.diverged - {primary}
+    backed = frozenset(
+        host for host in healthy if deciding(faults, reached(faults, host, run.coordinators), run.needed)
+    )
+    if not moment.standbys - run.ineligible <= backed:
+        return NOBODY
+    useless = run.ineligible if run.settings.get("synchronous") else NOBODY
+    teams = [reached(faults, host, backed) for host in backed - run.ineligible]
+    return NOBODY.union(*(team for team in teams if len(team - useless) > run.settings.get("replicas_required", 0)))
+
+
 def is_met(run: Run, moment: Moment, due: Duty) -> bool:
     """All members of the duty must follow one of them. In a gray failure, any leader that may stay will do."""
     if due.bad_links:

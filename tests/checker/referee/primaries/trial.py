@@ -29,6 +29,7 @@ PRIMARY_CODES = {
     "gray-outage": "gray-failures",
     "not-serving": "availability",
     "stale-leader": "stepping-down",
+    "stuck-leader": NEVER,
     "did-not-rejoin": NEVER,
     "unprovoked-failover": NEVER,
     "failover-undone": NEVER,
@@ -45,6 +46,7 @@ PRIMARY_CODES = {
 CHECKS = (
     deadlines.convergence,
     deadlines.availability,
+    deadlines.stuck_leaders,
     deadlines.stepping_down,
     deadlines.stability,
     writes.lost_writes,
