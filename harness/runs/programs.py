@@ -398,7 +398,7 @@ def _problem_and_remedy(program: Program, code: str, detail: str) -> tuple[str, 
     return (
         problem,
         f"{HIDDEN}\n  Install {command} system-wide on the hosts, or list it in a system file: [programs] "
-        f'{upload}\n  If it is on conda-forge, use {{ conda = "PACKAGE" }} to download it.',
+        f'{upload}\n  To download it instead, see "Programs and releases" in docs/system-files.md.',
     )
 
 

@@ -31,7 +31,6 @@ _COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencie
 _PRE_RELEASE = re.compile(r"[\d.-](alpha|beta|rc|cr|m|ea|pre|preview)[\d.-]*$", re.IGNORECASE)
 _NOT_FOUND = re.compile(r"Could not find artifact|was not found in")
 _TRANSFER_ERROR = re.compile(r"\.error=(.+)")
-_REACH_REMEDY = "Check your network, and the mirrors and proxies in ~/.m2/settings.xml."
 
 
 def fetched(artifacts: Sequence[Artifact]) -> contextlib.AbstractContextManager[ProgramTree]:
@@ -77,7 +76,7 @@ def _versions(artifact: Artifact) -> list[str]:
             f"Maven finds no artifact {artifact.project}",
             remedy="Check its spelling. If it is not on Maven Central, add its repository to ~/.m2/settings.xml.",
         )
-    raise UnavailableProgram(f"Maven cannot fetch {display_name}: {reason}", remedy=_REACH_REMEDY)
+    raise UnavailableProgram(f"Maven cannot fetch {display_name}: {reason}", remedy=mvn.REACH_REMEDY)
 
 
 def _read_all(folder: Path, pattern: str) -> str:
@@ -120,7 +119,7 @@ def _explain(artifacts: Sequence[Artifact], reason: str) -> UnavailableProgram:
     """Returns the error for a download that failed with the message `reason`. Raises one for an unknown artifact."""
     message = f"Maven cannot fetch {artifacts[0]}: {reason}"
     if not _NOT_FOUND.search(reason):
-        return UnavailableProgram(message, remedy=_REACH_REMEDY)
+        return UnavailableProgram(message, remedy=mvn.REACH_REMEDY)
     for artifact in artifacts:
         if f"{artifact.project}:jar:{artifact.version}" in reason:
             released = list_releases(artifact)

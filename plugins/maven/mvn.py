@@ -13,6 +13,7 @@ from onethrone.harness.util.terminal import progress
 
 REASON_MAX = 600
 """Maximum number of characters of Maven's message that an error quotes."""
+REACH_REMEDY = "Check your network, and the mirrors and proxies in ~/.m2/settings.xml."
 _INSTALL = "Install Maven and Java on this machine. On Debian or Ubuntu, as root: apt-get install maven"
 _POM = """<project>
   <modelVersion>4.0.0</modelVersion>
@@ -59,7 +60,7 @@ def run(folder: Path, pom_body: str, *arguments: str, display_name: str, deadlin
     except subprocess.TimeoutExpired:
         raise UnavailableProgram(
             f"downloading {display_name} with Maven timed out after {deadline_s:g} s",
-            remedy="Check your network, and the mirrors and proxies in ~/.m2/settings.xml.",
+            remedy=REACH_REMEDY,
         ) from None
     if status:
         raise _failure(_NOISE.sub("", output), status, display_name)

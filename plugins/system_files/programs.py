@@ -80,8 +80,8 @@ def _problems(program: Program) -> Iterator[str]:
         yield f'an image takes its version as a tag, as in "{program.name}:{program.version}"'
     elif program.version and not program.is_fetched:
         yield (
-            "`version` only works with conda, pypi or upload; Onethrone cannot choose the version of a program "
-            "that is already installed on the hosts"
+            "`version` only works for a program that Onethrone downloads or uploads; it cannot choose the version of "
+            "a program that is already installed on the hosts"
         )
     elif _VERSION not in program.version + program.origin_in("image"):
         yield from programs.problems(program)

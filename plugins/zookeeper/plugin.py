@@ -33,6 +33,7 @@ def _client_setup() -> object:
 PLUGIN = Plugin(
     name="zookeeper",
     summary="Tests Apache ZooKeeper.",
+    needs=("maven",),
     extends=("attach", "compose", "leases", "system_files"),
     offers=(
         Offer("attach", "zookeeper", _client_setup),

@@ -1,4 +1,6 @@
-"""Chooses which ZooKeeper to run: Debian's package on the hosts, or any release that is copied to them.
+"""Chooses which ZooKeeper to run: Debian's package on the hosts, a release from Maven, or the user's own jars.
+
+`version` without `jars` selects a release from Maven.
 
 `jars` in the settings is a folder on the controller: a release as Apache's archive unpacks it (`lib/*.jar`, and up to
 3.4 `*.jar` beside it), or any folder that holds such jars.  Each run copies them, so every host runs the same ones, and
@@ -21,6 +23,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from onethrone.errors import UsageError
+from onethrone.harness.systems import programs
 from onethrone.harness.systems.extra_options import (
     LOG_IS_PARSED,
     NOT_IN_DEADLINES,
@@ -32,7 +36,7 @@ from onethrone.harness.systems.extra_options import (
 from onethrone.harness.systems.thresholds import Count, Threshold
 from onethrone.harness.systems.zookeeper_protocol.settings import ZooKeeperSettings
 from onethrone.node import properties
-from onethrone.systems import Timeout
+from onethrone.systems import Program, Timeout, releases_of
 
 JARS = "/usr/share/java"
 DEBIAN = tuple(
@@ -53,12 +57,23 @@ DEBIAN = tuple(
 
 DEBIAN_VERSION = "3.8.0"
 
+_FROM_MAVEN = (
+    "org.apache.zookeeper:zookeeper",
+    # The server needs these, but most of its POMs mark them as optional or provided.
+    "io.dropwizard.metrics:metrics-core:4.1.12.1",
+    "org.xerial.snappy:snappy-java:1.1.10.5",
+    "ch.qos.logback:logback-classic:1.3.15",
+    # Older releases would bring versions of these that do not work with that logback.
+    "ch.qos.logback:logback-core:1.3.15",
+    "org.slf4j:slf4j-api:2.0.13",
+)
+
 MAX_BYTES = 200 << 20
 JARS_MAX = 500
 _PLACEHOLDER = "{version}"
-_NOT_FETCHED = (
-    "version: Onethrone does not download ZooKeeper releases; unpack them yourself and set `jars` to their location, "
-    "for example zookeeper@3.9.4 with jars=/opt/apache-zookeeper-{version}-bin"
+_ONE_RELEASE = (
+    "`jars` holds a single release; remove that setting to download releases with Maven, or use a path such as "
+    "jars=/opt/apache-zookeeper-{version}-bin"
 )
 _SERVER = "org/apache/zookeeper/server/quorum/QuorumPeerMain.class"
 _LOGGERS = ("logback-classic", "slf4j-log4j12", "slf4j-reload4j")
@@ -106,9 +121,9 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
     snap_count: Annotated[Count, Threshold(lowest=200)] = 0
     """ZooKeeper keeps every snapshot and every log, so a lower value would fill the disk."""
     jars: str = ""
-    """A folder with the jars of a release; empty is Debian's package on the hosts."""
+    """A folder with the jars of a release. Without this and `version`, the hosts run Debian's package."""
     version: str = ""
-    """The release that stands for `{version}` in `jars`."""
+    """The release to download with Maven, or the one that stands for `{version}` in `jars`."""
     flags: str = ""
     """More flags for the JVM."""
     config: str = ""
@@ -119,6 +134,11 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
         """`jars`, with the version filled in."""
         return self.jars.replace(_PLACEHOLDER, self.version)
 
+    @property
+    def download(self) -> Program | None:
+        """The release from Maven, or None if the servers run `jars` or Debian's package."""
+        return _from_maven(self.version) if self.version and not self.jars else None
+
     def problems(self) -> Sequence[str]:
         """Returns a message for each invalid setting, such as a reserved flag or an unusable `jars` folder."""
         problems = [*super().problems(), *flag_problems(self.flags, _RESERVED_FLAGS)]
@@ -128,8 +148,10 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
         except properties.ConfigError as error:
             problems.append(str(error))
         try:
-            if self.version and _PLACEHOLDER not in self.jars:
-                problems.append(_NOT_FETCHED)
+            if self.download:
+                problems += programs.problems(self.download)
+            elif self.version and _PLACEHOLDER not in self.jars:
+                problems.append(f"version: {_ONE_RELEASE}")
             elif _PLACEHOLDER in self.jars and not self.version:
                 problems.append("jars: contains {version}, so you must give a version, as in zookeeper@3.9.4")
             elif self.jars:
@@ -137,6 +159,19 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
         except InvalidRelease as error:
             problems.append(f"jars: {error}")
         return problems
+
+
+def _from_maven(version: str = "") -> Program:
+    return Program("zookeeper", maven=" ".join(_FROM_MAVEN), version=version)
+
+
+def list_releases(jars: str) -> tuple[str, ...]:
+    """Returns the values that `version` can have with this value of `jars`, oldest first. Raises UsageError."""
+    if not jars:
+        return releases_of(_from_maven())
+    if _PLACEHOLDER not in jars:
+        raise UsageError(_ONE_RELEASE)
+    return releases_of(Program("zookeeper", upload=jars))
 
 
 class InvalidRelease(ValueError):

@@ -1,4 +1,4 @@
-"""Apache ZooKeeper as the system under test: Debian's package, 3.8.0, or any release that you provide."""
+"""Apache ZooKeeper as the system under test: Debian's package, 3.8.0, a release from Maven, or your own jars."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import msgspec
 
 from onethrone.checker.model.schema import LookupTimes
 from onethrone.checker.text.vocabulary import ZAB
-from onethrone.harness.systems import extra_options, queries
+from onethrone.harness.systems import extra_options, oldest_releases, queries
 from onethrone.harness.systems.zookeeper_protocol import epoch_files
 from onethrone.harness.systems.zookeeper_protocol.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.plugins.zookeeper import members, srvr, txn_log
@@ -27,6 +27,7 @@ from onethrone.plugins.zookeeper.release import (
     NOTIFICATION_INTERVAL_MS,
     InvalidRelease,
     ReleaseSettings,
+    list_releases,
     release,
 )
 from onethrone.systems import (
@@ -88,7 +89,7 @@ _WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
 
 
 class ZooKeeper:
-    """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper), or from your own JAR files."""
+    """Apache ZooKeeper, as installed on the hosts (Debian: zookeeper); zookeeper@VERSION fetches it with Maven."""
 
     Settings = ReleaseSettings
     OLDEST_RELEASES = (
@@ -98,6 +99,7 @@ class ZooKeeper:
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble) -> None:
         self._settings = settings
         self._jars = settings.folder if isinstance(settings, ReleaseSettings) else ""
+        self._download = settings.download if isinstance(settings, ReleaseSettings) else None
         self._options = extra_options.recorded(settings)
         self._ensemble = ensemble
         self.OLDEST_RELEASES[0].require(self._version.get("version", ""), where=self._jars)
@@ -146,7 +148,9 @@ class ZooKeeper:
 
     @property
     def _version(self) -> dict[str, str]:
-        """`{"version": ...}` for the user's JAR files, or an empty dict if there are none or they are invalid."""
+        """`{"version": ...}` for a download or the user's JAR files. Empty for Debian's package or invalid files."""
+        if self._download:
+            return {"version": self._download.version}
         try:
             return {"version": release(self._jars).version} if self._jars else {}
         except InvalidRelease:
@@ -155,7 +159,7 @@ class ZooKeeper:
     def server(self, host: str) -> ServerSpec:
         """Returns how to install, start and observe the ZooKeeper server on this host."""
         sid, jars = self._ensemble.nodes[host].sid, release(self._jars).jars if self._jars else ()
-        debian = [] if jars else [Program(DEBIAN[0], debian="zookeeper")]
+        zookeeper = [] if jars else [self._download or Program(DEBIAN[0], debian="zookeeper")]
         changes = members.ZooKeeperMembers(self._settings, self._ensemble)
         # `reconfig` cannot add to hierarchical quorums, and the log of an old release hides a leader's successor.
         is_fixed = self._ensemble.groups or _WITHOUT_PHASES.match(self._version.get("version", ""))
@@ -170,7 +174,7 @@ class ZooKeeper:
                 "data/myid": b"%d\n" % sid,
                 **{f"jars/{jar.name}": jar.read_bytes for jar in jars},
             },
-            programs=[Program("java", debian="default-jre-headless"), *debian],
+            programs=[Program("java", debian="default-jre-headless"), *zookeeper],
             wrappers=[changes.join_wrapper(host)] if host in self._ensemble.joined else (),
             logs=("zoo.cfg", LOG),
             data_dir="data",
@@ -187,6 +191,11 @@ class ZooKeeper:
     def log_format() -> ZooKeeperFormat:
         """Returns the format for reading ZooKeeper logs from outside a run (`SupportsImport`)."""
         return ZooKeeperFormat()
+
+    def releases(self) -> list[str]:
+        """Returns the supported releases in Maven, or those that `jars` can select. Implements `Versioned`."""
+        jars = self._settings.jars if isinstance(self._settings, ReleaseSettings) else ""
+        return list(oldest_releases.supported(ZooKeeper, list_releases(jars)))
 
     def _status(self, identity: str, connect: Connect, deadline_s: float) -> list[StateReport]:
         """Asks a server for its role with `srvr`. Returns one report, or none if the response shows no role."""
@@ -213,9 +222,11 @@ class ZooKeeper:
         return zoo_cfg(self._settings, self._ensemble, host, extra) + config  # the last value of a key counts
 
     def _command(self, host: str, jars: Sequence[Path]) -> Command:
-        """Returns the Java command that starts the server, using `jars`, or Debian's JAR files if that is empty."""
+        """Returns the Java command that starts the server, using `jars`, or else the download or Debian's JAR files."""
         directory = self._ensemble.nodes[host].directory
         paths = [f"{directory}/jars/{jar.name}" for jar in jars] or DEBIAN
+        if self._download:
+            paths = [f"{directory}/programs/{self._download.name}/*"]
         classpath = ":".join([directory, *paths])
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         flags = self._options.get("flags", "")

@@ -139,7 +139,7 @@ def test_temporary_files_last_as_long_as_the_resources() -> None:
             "`lease_time_s` cannot be combined with the system etcd",
             marks=pytest.mark.needs_plugins,
         ),
-        pytest.param({"system": "zookeeper@3.9.4"}, "does not download", marks=pytest.mark.needs_plugins),
+        pytest.param({"system": "zookeeper@main"}, "must be a release", marks=pytest.mark.needs_plugins),
         ({"hosts": "a,b,c", "ssh_config": "odd", "yes_i_own_these_hosts": True}, 'use ssh="openssh"'),
     ],
 )

@@ -11,7 +11,7 @@ class Program:
 
     A source is a keyword argument, as in `Program("mongod", conda="mongodb")`. Two sources are built in. `upload` takes
     the absolute path of a file or folder on the controller. `debian` takes a package that the harness never installs,
-    but suggests if the program is missing. Plug-ins add the others, such as `conda`, `pypi` and `image`.
+    but suggests if the program is missing. Plug-ins add the others (`program_sources`).
 
     Attributes:
         name: The command or Python module that is checked on the hosts. For a program that is not fetched, this may be

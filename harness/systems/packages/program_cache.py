@@ -64,7 +64,7 @@ class Contents(NamedTuple):
     """The version and hash of what a build function put into its folder.
 
     `size_with_owners` is set, in bytes, only if the files must keep their owners and modes, as in an image.
-    `packages` lists every Python package that was installed from PyPI, as NAME==VERSION.
+    `packages` lists every package in a tree that has several, as NAME==VERSION.
     """
 
     version: str

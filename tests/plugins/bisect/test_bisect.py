@@ -196,7 +196,7 @@ def test_the_runs_of_a_release_go_side_by_side_and_a_starved_one_never_acquits_i
         (("{run}", "--versions", "0.3.17..0.3.11"), "--versions: 0.3.17 is newer than 0.3.11"),
         (("{run}", "--versions", "0.3.17"), "--versions: '0.3.17' selects only one release"),
         (("{run}", "--versions", "0.3.11..0.3.17", "--guarantee", "durable"), "did you mean durability?"),
-        (("{run}", "--versions", "3.4..3.9", "--system", "zookeeper"), "cannot download releases of zookeeper"),
+        (("{run}", "--versions", "3.4..3.9", "--system", "onethrone"), "cannot download releases of onethrone"),
         (
             ("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--guarantee", "votes"),
             "unknown release '1'",

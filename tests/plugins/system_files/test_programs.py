@@ -127,7 +127,7 @@ def test_an_error_has_the_reason_why_pip_failed(
         ('x = { conda = "bioconda::x" }', "conda must be a package name"),
         ('x = { pypi = "--index-url=http://elsewhere" }', "pypi must be a package name"),
         ('x = { pypi = "x", version = ">=1" }', "version must be an exact version"),
-        ('x = { debian = "x", version = "1" }', "`version` only works with conda, pypi or upload"),
+        ('x = { debian = "x", version = "1" }', "`version` only works for a program that Onethrone downloads"),
         ('"a/x" = { upload = "x" }', "the key must be the name of a command or library"),
     ],
 )

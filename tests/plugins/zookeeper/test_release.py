@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from onethrone.errors import UsageError
 from onethrone.harness.cli.run import run
 from onethrone.harness.plan import system_option
 from onethrone.harness.plan.file import load
@@ -65,7 +66,26 @@ def test_a_version_chooses_among_unpacked_releases(tmp_path: Path) -> None:
     assert ZooKeeper(settings, ENSEMBLE).profile().title == "ZooKeeper 3.5.6"
     assert "no JAR files in" in ReleaseSettings(jars=pattern, version="3.5.7").problems()[0]
     assert "must give a version" in ReleaseSettings(jars=pattern).problems()[0]
-    assert "does not download" in ReleaseSettings(jars=settings.folder, version="3.5.7").problems()[0]
+    assert "holds a single release" in ReleaseSettings(jars=settings.folder, version="3.5.7").problems()[0]
+
+
+def test_the_releases_of_a_jars_pattern_are_the_unpacked_ones(tmp_path: Path) -> None:
+    for version in ("3.5.10", "3.5.6", "3.3.6"):
+        server(tmp_path / f"zk-{version}" / "zookeeper.jar", version)
+    settings = ReleaseSettings(jars=f"{tmp_path}/zk-{{version}}", version="3.5.6")
+    assert ZooKeeper(settings, ENSEMBLE).releases() == ["3.5.6", "3.5.10"]
+    with pytest.raises(UsageError, match="holds a single release"):
+        ZooKeeper(ReleaseSettings(jars=settings.folder), ENSEMBLE).releases()
+
+
+def test_a_version_without_jars_comes_from_maven() -> None:
+    settings = ReleaseSettings(version="3.9.6")
+    assert not settings.problems()
+    system = ZooKeeper(settings, ENSEMBLE)
+    assert system.profile().title == "ZooKeeper 3.9.6"
+    java, zookeeper = system.server("n1").needed_programs
+    assert (java.name, zookeeper.source, zookeeper.version) == ("java", "maven", "3.9.6")
+    assert "/run:/run/programs/zookeeper/*" in system.server("n1").argv
 
 
 def test_without_jars_it_is_debians_on_the_hosts() -> None:

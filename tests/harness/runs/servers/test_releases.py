@@ -137,13 +137,13 @@ def test_the_generator_refuses_upgrades_without_a_next_release(system: str, why:
 def test_a_release_that_cannot_exist_is_refused_before_any_host_is_made() -> None:
     plan, upgrade = (
         Plan(system="zookeeper", hosts=LAB),
-        FaultSpec("f1", "upgrade", 1, 1, "all", params={"version": "3.9"}),
+        FaultSpec("f1", "upgrade", 1, 1, "all", params={"version": "main"}),
     )
     schedule = Schedule(
         seed=1, servers=3, duration_s=9, warm_up_s=1, majority_at_s=5, full_recovery_at_s=7, faults=(upgrade,)
     )
     capabilities = {host: {"releases": ""} for host in ensemble_of(plan).nodes}
-    with pytest.raises(UsageError, match="does not download"):
+    with pytest.raises(UsageError, match="must be a release"):
         run_schedule.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
 
 

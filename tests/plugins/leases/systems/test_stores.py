@@ -119,7 +119,7 @@ def test_a_mistake_in_the_table_is_refused(line: str, message: str, tmp_path: Pa
         ("etcd/elektion_ms=5", "elektion_ms"),
         ("etcd/election_ms=-1", "election_ms"),
         ("etcd@3.2.17", "older than 3.4"),
-        ("zookeeper@3.9.3", "does not download"),
+        ("zookeeper@main", "must be a release"),
     ],
 )
 def test_an_impossible_store_of_three_is_refused(text: str, message: str) -> None:
