@@ -16,7 +16,8 @@ The rules:
     duplicates are a violation only if most of those writes may have been retried, because they got a late answer or
     none. Otherwise the result is inconclusive.
 7.  With `replication`, only the primary's final read counts (`checker.violations.client_writes`), and the run is
-    inconclusive if only other servers answer. A loss within the run's limits is only a warning.
+    inconclusive if only other servers answer. A loss within the run's limits is only a warning, and so is a loss that
+    the settings ask for by not syncing to disk (`checker.violations.unsynced`).
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from onethrone.checker.model.ledger import Write
 from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.wording import GuaranteeSummary, Phrases
 from onethrone.checker.text.plural import join_with_and, plural
-from onethrone.checker.violations import client_writes, fault_impact, indefinite_errors, lost_writes
+from onethrone.checker.violations import client_writes, fault_impact, indefinite_errors, lost_writes, unsynced
 from onethrone.checker.violations.findings import Findings
 from onethrone.checker.violations.lost_writes import list_values
 
@@ -103,7 +104,8 @@ def _add_loss(table: Table, findings: Findings, losses: Sequence[LostValues]) ->
     is_tolerated = False
     if table.run.replication:
         _describe_longest_window(table, finding, windows)
-        is_tolerated = _apply_limits(table, finding)
+        is_asked_for = unsynced.explain(table, finding, windows)
+        is_tolerated = _apply_limits(table, finding) or (is_asked_for and not _has_limits(table))
     else:
         proof = (op for write in lost[:PROVEN_MAX] for op in (write.answer, values.of(table).commits[write.value]))
         finding.ops = sorted({*finding.ops, *(op.index for op in proof)})
@@ -159,6 +161,11 @@ def _apply_limits(table: Table, finding: ViolationRecord) -> bool:
         finding.numbers[key] = limit
         finding.message += f"; the limit is {failover_cost.describe_limit(name, limit)}"
     return bool(stated) and not failover_cost.describe_exceeded_limits([finding])
+
+
+def _has_limits(table: Table) -> bool:
+    """Returns True if the user limited the lost writes. Such a limit holds whatever the cause of a loss is."""
+    return table.run.deadlines.lost_writes is not None or table.run.deadlines.lost_writes_s is not None
 
 
 def _add_bad_reads(table: Table, findings: Findings) -> None:

@@ -46,6 +46,7 @@ from onethrone.checker.deadlines.interface import Gap
 from onethrone.checker.facts import dns, members
 from onethrone.checker.facts.fact import Fact
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
+from onethrone.checker.facts.power_cuts import without_power
 from onethrone.checker.facts.table import Table, derived, last_until
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, Requirement, ViolationType
@@ -59,9 +60,6 @@ from onethrone.checker.violations.findings import Findings
 
 LATE_DISK_ERROR_NS = 5 * 10**9
 """How long after a disk fault a server may still exit, even if it has rejoined. A background thread's error is late."""
-
-POWER_CUT: Final = "power-cut"
-"""The fault type that loses unsynced data. It lists the same effects as a kill, so only its name identifies it."""
 
 COUNTED: Final = {
     "explained": "exits caused by a fault",
@@ -419,11 +417,9 @@ def _aftereffects(table: Table, host: str) -> Intervals:
 @derived
 def _lasting_damage(table: Table, host: str) -> Intervals:
     """Returns the `_aftereffects` that also explain why a server cannot start. Those of a disk fault do not."""
-    faults, down = table.when("name", of=host).may, Fact("down", host)
+    faults = table.when("name", of=host).may
     if not table.run.survives_power_cut:
-        power_cuts = union(one.effects[down].may for one in table.faults if one.f == POWER_CUT and down in one.effects)
-        faults |= power_cuts & table.when("stopped", of=host).recorded
-        faults |= Intervals((op.time, op.time + 1) for op in table.by_host("stopped")[host] if op.value.how == "power")
+        faults |= without_power(table, host)
     return _until_rejoined(table, host, faults) | _in_any_group(table, host, "suspect", "recovering")
 
 

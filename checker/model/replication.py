@@ -57,6 +57,8 @@ class Replication(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """The setting that keeps a member on an old epoch from being promoted, if it is off. Only used in messages."""
     loss_setting: str = ""
     """The setting that reduces lost writes, such as "synchronous_mode_strict". Only used in messages."""
+    sync_setting: str = ""
+    """The setting that syncs each write to disk before its acknowledgment, if it is off."""
     fencing_setting: str = ""
     """The setting that shortens the time with two primaries, such as "watchdog". Only used in messages."""
     marker_type: str = ""

@@ -101,7 +101,7 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
     files += ROOT.glob("plugins/failover_settings/*.py")
     fault_types -= {"new-address"}  # also the name of a fact
     allowed = {
-        "no_crash.py": {"power-cut"},  # no effect tells it from a kill
+        "power_cuts.py": {"power-cut"},  # no effect tells it from a kill
         "insufficient_testing.py": {"add-member", "remove-member", "replace-member"},  # nor these from another request
         "recovery_rules.py": {"kill"},  # no effect says whether the host of a dead server refuses connections
         "gaps.py": {"refuse"},  # nor whether a partition does

@@ -1,0 +1,51 @@
+"""Recognizes lost writes that a system asks for by not syncing to disk (docs/checking.md, "Unsynced writes").
+
+Such a system relies on replication instead: it acknowledges a write once the primary and `replicas_required` replicas
+have it in memory. So the write may be lost only if at least that many servers lose power.
+
+    replicas_required = 1       writes   ok ok ok                     ok
+    n1 and n2 lose power                 lost      |--- cut ---|      kept      a warning that names `sync_setting`
+    only n1 loses power                  lost      |--- cut ---|      kept      a failure: another server had them
+
+Only the power cuts between the lost writes and the next write that was kept count. Later ones cannot be the cause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.power_cuts import without_power
+from onethrone.checker.facts.table import Table
+from onethrone.checker.model.ledger import Write
+from onethrone.checker.model.results import ViolationRecord
+from onethrone.checker.text.plural import join_with_and
+from onethrone.checker.violations import client_writes
+
+
+def explain(table: Table, finding: ViolationRecord, windows: Sequence[Sequence[Write]]) -> bool:
+    """Returns True if power cuts explain every one of these windows of lost writes. The finding then says so."""
+    settings = table.run.replication
+    if settings is None or not settings.sync_setting:
+        return False
+    copies = settings.replicas_required + 1
+    hosts = min((_lost_power(table, window) for window in windows), key=len)
+    if not hosts:
+        return False
+    finding.message += f"; {join_with_and(hosts)} lost power"
+    if len(hosts) < copies:
+        finding.message += f", but each write had to be on at least {copies} servers"
+        finding.advice = f"Only {join_with_and(hosts)} lost power, so another server still had these writes"
+        return False
+    finding.setting = settings.sync_setting
+    remedies = " or ".join(filter(None, (settings.loss_setting, settings.sync_setting)))
+    finding.advice = f"{join_with_and(hosts)} lost power before the writes were on disk. To keep them, set {remedies}"
+    return True
+
+
+def _lost_power(table: Table, window: Sequence[Write]) -> list[str]:
+    """Returns the servers that were without power between these lost writes and the next write that was kept."""
+    since, last_sent = window[0].request.time, window[-1].request.time
+    kept = client_writes.account(table).with_fate("found")
+    until = min((write.request.time for write in kept if write.request.time > last_sent), default=FOREVER)
+    return [host for host in table.run.voters if without_power(table, host).overlapping(since, until)]
