@@ -12,7 +12,7 @@ from onethrone.harness import Message, Option, Text, UsageError, joined
 from onethrone.harness.plan.options import OptionValues
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.system_inputs import inputs_of
-from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems import notation, own_names, registry
 from onethrone.harness.systems.interface import SystemSettings
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem
@@ -33,13 +33,14 @@ def with_settings(plan: Plan, changes: Iterable[str], option: Text = OPTION) -> 
         table = notation.settings_table(changes, toml.string_keys(settings))
     except UsageError as error:
         raise UsageError(error.texts["message"], where=option) from None
+    before = plan.system_settings or settings()
+    table = own_names.translated(table, before)
     problems: list[Problem] = []
     decoded = toml.decode(table, settings, problems)
     if problems:
         raise UsageError(joined("\n", (Message(option, " ", problem.text) for problem in problems)))
     if not table:
         return plan
-    before = plan.system_settings or settings()
     return plan.replace(
         system_settings=msgspec.structs.replace(before, **{key: getattr(decoded, key) for key in table})
     )

@@ -20,7 +20,7 @@ from onethrone.extension import NO_PARTS, Parts, PluginError, require, unusable
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.plan import key_files, left_out
 from onethrone.harness.plan import keys as plan_keys
-from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems import notation, own_names, registry
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem, Table
 
@@ -177,6 +177,7 @@ def _system_fields(
     except UsageError as error:
         problems.append(Problem(at, SYSTEM, str(error)))
         return system
+    table = own_names.translated(table, settings_type())
     strings = toml.string_keys(settings_type)  # `w = 1` means "1" where the default is "majority"
     table = {key: str(value) if key in strings and type(value) is int else value for key, value in table.items()}
     settings = toml.decode(table, settings_type, problems, _dotted(at, SYSTEM, name))

@@ -31,7 +31,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Literal, Protocol, runtime_checkable
+from typing import Annotated, Any, ClassVar, Literal, Protocol, runtime_checkable
 
 import msgspec
 
@@ -57,6 +57,11 @@ class SystemSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     The fields are the keys of the `[system.NAME]` table in a plan. A field whose name ends in `_s` is in seconds, and
     also accepts a duration such as "10m". To limit the range of a single field, use `msgspec.Meta`.
+    """
+
+    OWN_NAMES: ClassVar[Mapping[str, str]] = {}
+    """Maps the system's own name for a setting to its field, so that users can give either. The name "*" stands for
+    every other key that has a dot. Its field is a string, which gets the line KEY=VALUE for each of them.
     """
 
     def problems(self) -> Sequence[str]:

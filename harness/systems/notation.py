@@ -38,7 +38,7 @@ NO_IMAGES = "To test a container image, use it in a Compose file or a system fil
 _EXAMPLE = "name one system for the cluster, and optionally another for individual hosts, as in zookeeper,n3=onethrone"
 _SYSTEM = re.compile(r"([^=]*?\.(?:toml|ya?ml)|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
 _HOST = re.compile(r"([^@/=]*)=(.*)", re.DOTALL)
-_NEXT_SETTING = re.compile(r"/(?=\w+=)")  # a value may be a path
+_NEXT_SETTING = re.compile(r"/(?=\w[\w.-]*=)")  # a value may be a path
 
 
 class SystemSpec(NamedTuple):

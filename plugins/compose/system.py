@@ -74,7 +74,7 @@ BOOT_DEADLINE_S = 120.0
 
 _OWN_START = (
     *("start", "ready", "init", "join", "after_start", "stored", "data_dir", "log_files", "user", "peers", "aliases"),
-    *("name", "boot_s", "settings", "refusals", "shortest_timeouts", "files", "membership"),
+    *("name", "boot_s", "settings", "own_names", "refusals", "shortest_timeouts", "files", "membership"),
     *("lowest_thresholds", "thresholds_since", "snapshot_writes", "in_force", "services", "oldest_releases"),
 )
 """The keys of a catalog file that only apply when Onethrone starts the servers itself."""
@@ -555,16 +555,17 @@ class ComposeSystem(TomlSystem):
         return clients
 
     def _with_format(self, own: Profile) -> Profile:
-        """Returns the profile for members that have no built-in plug-in, with the detected ports added.
+        """Returns the profile for members that have no built-in plug-in, with the detected ports and settings.
 
         If a known log format reads their logs, this also adds its vocabulary and the guarantee `unique-leader`.
         """
         ports = (*own.ports, *(ServerPort(port) for port in self._assumed.ports if "ports" not in self._given))
+        # The history has the detected settings too, because a plug-in's allowances may depend on them.
+        own = replace(own, ports=ports, settings={**self._assumed.settings, **own.settings})
         if self._format is None or self._file.sources("leads"):
-            return replace(own, ports=ports)
+            return own
         return replace(
             own,
-            ports=ports,
             guarantees=(*own.guarantees, GuaranteeSpec("unique-leader")),
             words=self._format.words,
         )

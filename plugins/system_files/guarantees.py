@@ -38,7 +38,7 @@ _WORDS = {
 
 def plugins_checking(file: SystemFile) -> set[str]:
     """Returns the plug-ins that have the file's guarantees, including those that it need not declare."""
-    plugins = catalog.plugins_with(file.guarantees)
+    plugins = catalog.plugins_with(file.guarantees) | set(file.plugins)
     if file.replication is not None:
         plugins.add("failover_settings")
     return plugins

@@ -8,7 +8,7 @@ The rules:
 1.  Any other brace is left alone, and so is the shell's `${name}`. To keep `{host}` as it is, write `{ host }`.
 2.  A value is inserted as it is, without quotes.
 3.  A setting has the type of its default. One whose name ends in `_s` is in seconds.
-4.  Braces may also hold sums and products of numbers and numeric settings, to derive a deadline from a timeout.
+4.  Braces may also hold sums, differences and products of numbers and numeric settings, as in a deadline.
 5.  Any value may be conditional: `{ when = CONDITION, then = A, else = B }`. The condition is in JMESPath, about the
     settings. If it is false and there is no `else`, the key is left out.
 
@@ -57,7 +57,7 @@ OF_STORE = ("endpoints", "endpoint", "urls", "hosts", "ports", "directory")
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{([a-z][a-z0-9_]*)\}")
 _OPERAND = r"(?:[a-z][a-z0-9_]*|[0-9]{1,9}(?:\.[0-9]+)?)"
-_FORMULA = re.compile(rf"(?<!\$)\{{({_OPERAND}(?: [+*] {_OPERAND})+)\}}")
+_FORMULA = re.compile(rf"(?<!\$)\{{({_OPERAND}(?: [-+*] {_OPERAND})+)\}}")
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,39}")
 _RESERVED = (*BUILT_IN, "problems")  # the second is a method of `SystemSettings`
 _NUMBERS = ("ports", "port", "stores", "snapshot_writes", "count", "quorum", "replicas_required")
@@ -177,7 +177,7 @@ def _evaluate(formula: str, settings: Mapping[str, Value]) -> str | None:
 
     Returns None if the formula has no names, or if any name is not a numeric setting.
     """
-    terms = [term.split(" * ") for term in formula.split(" + ")]
+    terms = [term.split(" * ") for term in formula.replace(" - ", " + -1 * ").split(" + ")]
     names = [factor for term in terms for factor in term if factor[0].isalpha()]
     if not names or any(type(settings.get(name)) not in (int, float) for name in names):
         return None

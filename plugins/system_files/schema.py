@@ -29,6 +29,7 @@ from onethrone.checker.text import synonyms
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems import oldest_releases
 from onethrone.harness.systems.conformance import limit_problems
+from onethrone.harness.systems.own_names import OTHER_KEYS
 from onethrone.harness.util.filesystem import provenance, saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Problem, out_of_range
@@ -306,6 +307,7 @@ def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]
     yield from (Problem("settings", name, why) for name, why in system.refusals.items())
     yield from timeout_problems(system.shortest_timeouts, system.settings)
     yield from _threshold_problems(system)
+    yield from _own_name_problems(system)
     if not all(map(oldest_releases.is_valid, system.oldest_releases)):
         yield Problem("", "oldest_releases", 'each entry needs a product and a version, such as version = "3.4"')
     yield from limit_problems(system.known_limits)
@@ -416,6 +418,15 @@ def _threshold_problems(system: SystemFile) -> Iterator[Problem]:
             yield Problem(
                 "lowest_thresholds", name, "is also in [shortest_timeouts]; remove it from one of the two tables"
             )
+
+
+def _own_name_problems(system: SystemFile) -> Iterator[Problem]:
+    """Yields a problem for each entry of `[own_names]` that does not refer to a suitable setting."""
+    for name, setting in system.own_names.items():
+        if setting not in system.settings:
+            yield Problem("own_names", name, f"{setting!r} is not defined in [settings]")
+        elif name == OTHER_KEYS and not isinstance(system.settings[setting], str):
+            yield Problem("own_names", name, f"the setting {setting} must be a string, because it gets lines of text")
 
 
 def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:

@@ -86,7 +86,7 @@ def load_class(path: Path) -> type[System]:
     document = read_document(path)
     file = parse(document, path)
     description = first_comment(path) or file.title
-    settings_type = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds)
+    settings_type = settings_class(file.name, file.settings, file.shortest_timeouts, file.thresholds, file.own_names)
 
     class FromFile(TomlSystem):
         __doc__ = description
@@ -144,18 +144,23 @@ def load_class(path: Path) -> type[System]:
 
 
 def settings_class(
-    system: str, defaults: Mapping[str, Any], timeouts: Mapping[str, float], thresholds: Mapping[str, Threshold]
+    system: str,
+    defaults: Mapping[str, Any],
+    timeouts: Mapping[str, float],
+    thresholds: Mapping[str, Threshold],
+    own_names: Mapping[str, str] | None = None,
 ) -> type[msgspec.Struct]:
     """Builds the `Settings` struct for the system named `system`, with one field for each entry of `defaults`.
 
     `timeouts` has the minimum of each setting that `--speedup` shortens. `thresholds` marks those that
-    `--low-thresholds` lowers.
+    `--low-thresholds` lowers. `own_names` becomes `SystemSettings.OWN_NAMES`.
     """
     hints: dict[str, Any] = {name: type(default) for name, default in defaults.items()}
     hints |= {name: Annotated[hints[name], Timeout(shortest)] for name, shortest in timeouts.items()}
     hints |= {name: Annotated[hints[name], mark] for name, mark in thresholds.items()}
     fields = [(name, hints[name], default) for name, default in defaults.items()]
-    return msgspec.defstruct("Settings", fields, bases=(SystemSettings,), namespace={"SYSTEM": system})
+    namespace = {"SYSTEM": system, "OWN_NAMES": own_names or {}}
+    return msgspec.defstruct("Settings", fields, bases=(SystemSettings,), namespace=namespace)
 
 
 class _HasSettings(Protocol):

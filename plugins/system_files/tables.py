@@ -365,6 +365,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     """Gray failures under which the system is known to lose its leader or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
     """The value of each setting: its default, unless the run overrides it."""
+    own_names: dict[str, str] = msgspec.field(default_factory=dict)
+    """Maps the system's own name for a setting to its name in `settings` (see `harness.systems.own_names`)."""
     refusals: dict[str, str] = msgspec.field(default_factory=dict)
     """Error messages for invalid values, by setting. Each has a `when` condition, so this is empty for valid values."""
     shortest_timeouts: dict[str, Any] = msgspec.field(default_factory=dict)
@@ -399,6 +401,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     services: dict[str, Any] = msgspec.field(default_factory=dict)
     """Supporting services, as a map from name to `ServiceTable`."""
     replication: Replication | None = None
+    plugins: Texts = ()
+    """The plug-ins that have rules for this system, such as allowances for its deadlines."""
     as_store: AsStoreTable = msgspec.field(default_factory=AsStoreTable)
     guarantees: dict[str, Any] = msgspec.field(default_factory=dict)
 
