@@ -14,8 +14,9 @@ The rules:
 
 1.  Only a command like `python3 client.py serve` is forked: no shell syntax, no variables, no options except -u.
 2.  A fork must behave like an ordinary process. Any module may pick a client id, read the driver's variables or edit
-    `sys.path` when it is imported. So only the standard library and `SHAREABLE` are imported in advance, and only up
-    to the script's first other import or statement, which may prepare for the later ones.
+    `sys.path` when it is imported. So only the standard library, `SHAREABLE` and the packages that the script vouches
+    for are imported in advance, and only up to the script's first other import or statement, which may prepare for the
+    later ones.
 3.  Each script has its own fork server, so that it never gets the imports of another script.
 4.  If an import fails, starts a thread or opens a file, or if the script's folder has its own version of a loaded
     module, the fork server exits. The caller then starts that script as an ordinary command.
@@ -30,6 +31,7 @@ import importlib.machinery
 import io
 import json
 import os
+import re
 import select
 import signal
 import socket
@@ -40,6 +42,8 @@ REQUEST_BYTES_MAX = 64 << 10
 DESCRIPTORS = 4
 SHAREABLE = ("onethrone", "pika", "psycopg", "psycopg2", "psycopg_pool", "pymongo", "redis", "yaml")
 """The packages that our own drivers use. Add one only if its import creates no state that belongs to one driver."""
+_DECLARED = re.compile(r"^# onethrone: shareable (\w+)$", re.MULTILINE)
+"""The comment with which a script vouches for a further package."""
 
 
 class ForkServer:
@@ -125,9 +129,10 @@ def _load(script: str) -> types.CodeType:
     with open(path, "rb") as file:
         source = file.read()
     before = _resources()
+    shareable = [*SHAREABLE, *_DECLARED.findall(source.decode(errors="replace"))]
     for module, names in _leading_imports(source, path):
         package = module.partition(".")[0]
-        if package not in SHAREABLE and not _is_standard(package):
+        if package not in shareable and not _is_standard(package):
             break
         __import__(module, fromlist=names)
     loaded = {name.partition(".")[0] for name in sys.modules} - {"__main__"}

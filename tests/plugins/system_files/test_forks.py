@@ -129,6 +129,13 @@ def test_an_untested_library_is_imported_by_each_driver() -> None:
         assert library == driver
 
 
+def test_a_script_can_vouch_for_its_library() -> None:
+    script = "# onethrone: shareable untested\n" + DRIVER.replace("redis", "untested")
+    with serving(more_files={"driver.py": script, "site/untested.py": MODULE}) as (_, session):
+        driver, library, _ = session().read_all(60)
+        assert library != driver
+
+
 def test_a_driver_gets_the_patched_library_that_its_own_module_puts_first() -> None:
     """The poll is another script, which uses the installed copy."""
     files = {
