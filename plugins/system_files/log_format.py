@@ -146,9 +146,15 @@ def of_servers() -> dict[str, FileLogFormat]:
 
 @cache
 def _read_server_formats(paths: tuple[tuple[str, Path], ...]) -> dict[str, FileLogFormat]:
-    files = {name: schema.read_for_import(path) for name, path in paths}
+    files = {name: schema.read_for_import(path) for name, path in paths if _logs_its_leader(path)}
     others = [name for name, file in files.items() if name not in built_in() or name in file.imports.decided_by]
     return {name: FileLogFormat(files[name], run_as=name) for name in others}
+
+
+def _logs_its_leader(path: Path) -> bool:
+    """Returns False for a system whose roles come only from a poll. Its servers cannot be recognized by their logs."""
+    document = toml.read(path, noun="system file")
+    return "log_format" in document or any("leads" in document.get(table, {}) for table in ("patterns", "imports"))
 
 
 class FileLogFormat:
