@@ -55,7 +55,7 @@ nav:
       - api.md
       - custom-checks.md
   - Plug-ins:
-      - Systems: [systems.md, postgresql.md, redis.md, writing-a-system.md, system-files.md]
+      - Systems: [systems.md, postgresql.md, redis.md, kafka.md, writing-a-system.md, system-files.md]
       - compose.md
       - kubernetes.md
       - Applications: [application-tutorial.md, applications.md]

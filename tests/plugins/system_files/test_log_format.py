@@ -381,4 +381,4 @@ INFO: no action. I am (n1), a secondary, and following a leader (n2)"""
 def test_only_a_system_of_the_catalog_can_be_run_again() -> None:
     names = [*log_format.built_in(), "ovsdb"]
     runnable = {name for name in names if registry.log_format(name).run_as == name}
-    assert set(names) - runnable == {"client-go", "hashicorp-raft", "kraft"}
+    assert set(names) - runnable == {"client-go", "hashicorp-raft"}

@@ -1,0 +1,169 @@
+"""Allowances for the delays that Kafka's settings ask for, each only for the faults that can cause that delay.
+
+The deadlines in the system files cover a plain failover. Three things can take much longer:
+
+    isr-shrink        With acks=all, a write waits for every in-sync replica. A follower that cannot fetch, but still
+                      sends heartbeats, stays in sync for up to 1.5 times replica.lag.time.max.ms.
+    no-controller     Only a controller can remove a follower from the in-sync replicas. Without one, writes wait.
+    dead-connection   A request whose packets were dropped ends only with its timeout, even if the fault ends sooner.
+
+    partition      |=========|
+    no writes      |----------------------------|
+    counted        |---------|                 |-|        the time between is `dead-connection`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+from typing import Annotated, Final
+
+import msgspec
+
+from onethrone.checker.deadlines.interface import GapRule
+from onethrone.checker.deadlines.majority import MajorityGap
+from onethrone.checker.deadlines.writes import WriteGap
+from onethrone.checker.facts.conditions import Conditions, PrimaryConditions, conditions
+from onethrone.checker.facts.fact import ON_LINKS, Fact, View
+from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, sweep, union
+from onethrone.checker.facts.table import Table, derived
+from onethrone.checker.model.extensions import RunKeys
+from onethrone.checker.model.schema import RunPart
+
+LAG_CHECKS: Final = 1.5
+"""A leader looks for lagging followers twice per replica.lag.time.max.ms, so it may notice one this much later."""
+SILENT_CRASHES: Final = ("host-kill", "power-cut")
+"""The faults that take a server down without closing its connections."""
+
+_Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=10**9)]
+
+
+class KafkaSettings(msgspec.Struct, frozen=True):
+    """The settings in the `run` op that govern these delays. A run of `kraft` has only the last one."""
+
+    acks: str = ""
+    replica_lag_time_max_ms: _Milliseconds = 0
+    replica_socket_timeout_ms: _Milliseconds = 0
+    request_timeout_ms: _Milliseconds = 0
+    socket_connection_setup_timeout_max_ms: _Milliseconds = 30_000
+    """Kafka's default, because the history of a Compose file has only the settings that its servers state."""
+
+
+class KafkaRunPart(RunPart, frozen=True):
+    """Reads Kafka's settings from the `run` op."""
+
+    settings: KafkaSettings = KafkaSettings()
+
+
+def _settings(table: Table) -> KafkaSettings:
+    return (table.run.parts.get(KafkaRunPart) or KafkaRunPart()).settings
+
+
+def _link(table: Table, one: str, other: str, view: View, *kinds: str) -> Intervals:
+    """Returns when a fault effect of these kinds is on the link between two hosts, in either direction."""
+    return union(extent.seen(view) for fact, extent in table.rows(*kinds) if {fact.host, fact.peer} == {one, other})
+
+
+@derived
+def _without_heartbeats(table: Table, broker: str) -> Intervals:
+    """Returns when a broker certainly reaches no controller. Its session then expires, which needs no allowance."""
+    links = {host: _link(table, broker, host, "sure", "drops") for host in table.run.coordinators}
+    return sweep(links, len).where(lambda count: count == len(links) > 0)
+
+
+@derived
+def _lagging(table: Table, view: View) -> Intervals:
+    """Returns when a fault keeps a broker from replicating, although it can still send heartbeats."""
+    brokers = table.run.voters
+    isolated = {broker: _without_heartbeats(table, broker) for broker in brokers}
+    links = (
+        _link(table, one, other, view, *ON_LINKS) - isolated[one] - isolated[other]
+        for one, other in combinations(brokers, 2)
+    )
+    return union(links) | table.when("disk", "cpu", "name", of=frozenset(brokers)).seen(view)
+
+
+def _isr_shrink(table: Table, gap: WriteGap, view: View) -> Intervals:
+    settings = _settings(table)
+    if settings.acks != "all" or not _lagging(table, view).overlapping(*gap.span):
+        return NEVER
+    return gap.extra(round(LAG_CHECKS * settings.replica_lag_time_max_ms * 10**6))
+
+
+def _cannot_shrink(now: Conditions) -> bool:
+    """Returns True if the leader has lost a follower, and has no quorum of controllers to remove it."""
+    if not isinstance(now, PrimaryConditions) or now.majority is None:
+        return False
+    is_staying = now.primary in now.majority.hosts  # otherwise a failover is due, which needs no allowance
+    return is_staying and now.majority.hosts != now.voters and not now.is_backed(now.primary)
+
+
+def _without_controller(table: Table, view: View) -> Intervals:
+    if _settings(table).acks != "all":
+        return NEVER
+    return conditions(table, view).where(_cannot_shrink)
+
+
+def _silences(table: Table, view: View) -> Iterator[tuple[Fact, Span]]:
+    """Yields each time that a fault left requests between Kafka's servers without an answer, and without an error."""
+    servers = {*table.run.voters, *table.run.coordinators}
+    for fault in table.faults:
+        for fact, extent in fault.effects.items():
+            is_silent = fact.kind in ("drops", "paused") or (fact.kind == "down" and fault.f in SILENT_CRASHES)
+            if is_silent and {fact.host, fact.peer or fact.host} <= servers:
+                yield from ((fact, span) for span in extent.seen(view))
+
+
+@derived
+def _dead_connections(table: Table, view: View) -> Intervals:
+    """Returns the times at which a server may still be waiting on a connection that will never answer."""
+    settings, controllers = _settings(table), set(table.run.coordinators)
+    timeout_ms = max(
+        settings.replica_socket_timeout_ms, settings.request_timeout_ms, settings.socket_connection_setup_timeout_max_ms
+    )
+    waits_from = []
+    for fact, (since, until) in _silences(table, view):
+        if fact.kind != "paused" and until < FOREVER:  # a server that resumes answers its requests at once
+            waits_from.append(until)
+        # A broker keeps waiting for a silent controller although that has a successor. But if the broker itself is
+        # isolated, nobody needs its requests.
+        ends = {fact.host, fact.peer or fact.host}
+        is_isolated = any(_without_heartbeats(table, broker).overlapping(since, until) for broker in ends - controllers)
+        if ends & controllers and not is_isolated:
+            waits_from.append(since)
+    return Intervals((time, time + timeout_ms * 10**6) for time in waits_from)
+
+
+EXTENSIONS = (
+    RunKeys(KafkaRunPart),
+    GapRule(
+        name="isr-shrink",
+        applies_to=WriteGap,
+        effect="extends",
+        label="until a lagging follower leaves the in-sync replicas (replica.lag.time.max.ms)",
+        when="In [Kafka](kafka.md) with `acks=all`, a fault hinders replication between brokers that still reach a "
+        "controller. 1.5 times `replica.lag.time.max.ms` is added.",
+        allowance=lambda table, gap: _isr_shrink(table, gap, "sure"),
+        uncertainty=lambda table, gap: _isr_shrink(table, gap, "may") - _isr_shrink(table, gap, "sure"),
+    ),
+    GapRule(
+        name="no-controller",
+        applies_to=WriteGap,
+        effect="splits",
+        label="while no controller could remove a lost follower from the in-sync replicas",
+        when="In Kafka with `acks=all`, the leader has lost a follower, and cannot reach a quorum of controllers.",
+        allowance=lambda table, _: _without_controller(table, "sure"),
+        uncertainty=lambda table, _: _without_controller(table, "may"),
+    ),
+    GapRule(
+        name="dead-connection",
+        applies_to=MajorityGap,
+        effect="subtracts",
+        label="for Kafka to give up on a dead connection",
+        when="In Kafka, a partition or a host crash has just ended, or a broker's controller has just gone silent. "
+        "This lasts for the longest of `replica.socket.timeout.ms`, the request timeout and "
+        "`socket.connection.setup.timeout.max.ms`.",
+        allowance=lambda table, _: _dead_connections(table, "sure"),
+        uncertainty=lambda table, _: _dead_connections(table, "may"),
+    ),
+)

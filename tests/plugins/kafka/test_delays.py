@@ -1,0 +1,86 @@
+"""Each of Kafka's long delays is allowed for the faults that can cause it, and for no others."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.checker.history_builder import partition
+from tests.checker.primary_builder import COORDINATORS, PrimaryHistoryBuilder
+
+CONTROLLERS = " ".join(COORDINATORS)
+LAG = {"replica_lag_time_max_ms": 20_000}
+TIMEOUT = {"request_timeout_ms": 20_000}
+
+
+def cluster(**settings: Any) -> PrimaryHistoryBuilder:
+    """n1 leads n2 and n3. Writes have a deadline of 11 s."""
+    settings = {"acks": "all", "socket_connection_setup_timeout_max_ms": 0} | settings
+    run = {"plugins": ["kafka"], "settings": settings, "client_timeout_s": 1}
+    return PrimaryHistoryBuilder(3, run, replicas_required=1 if settings["acks"] == "all" else 0)
+
+
+def codes_after_stall(builder: PrimaryHistoryBuilder, folder: Path, since: int, until: int) -> list[str]:
+    """Returns the codes of the violations if n1 fails every write between two times."""
+    builder.writes("n1", 1, 1, since)
+    builder.writes("n1", since, since, until, "info")
+    builder.writes("n1", until, until, 102)
+    return [one.code for one in builder.finish(100, n1=[[1, 101]]).check(folder).violations]
+
+
+@pytest.mark.parametrize(
+    ("sides", "settings", "until", "codes"),
+    [
+        pytest.param(("n1", "n3"), LAG, 45, [], id="the follower still sends heartbeats"),
+        pytest.param(("n1", "n3"), LAG, 55, ["not-serving"], id="longer than the setting allows"),
+        pytest.param((f"n1 n2 {CONTROLLERS}", "n3"), LAG, 45, ["not-serving"], id="its session expires instead"),
+        pytest.param(("n1", "n3"), LAG | {"acks": "1"}, 45, ["not-serving"], id="writes do not wait for it"),
+    ],
+)
+def test_writes_may_wait_for_a_lagging_follower(
+    sides: tuple[str, str], settings: dict[str, Any], until: int, codes: list[str], tmp_path: Path
+) -> None:
+    builder = cluster(**settings)
+    builder.hit(partition(*sides), 10, 80)
+    assert codes_after_stall(builder, tmp_path, 10, until) == codes
+
+
+@pytest.mark.parametrize(
+    ("down", "codes"),
+    [("n3 d1 d2", []), ("n3 d1", ["not-serving"]), ("d1 d2", ["not-serving"])],
+)
+def test_only_a_quorum_of_controllers_can_remove_a_follower(down: str, codes: list[str], tmp_path: Path) -> None:
+    builder = cluster()
+    for host in down.split():
+        builder.kill(host, 10, 50)
+    builder.streams("n3", "n1", 51)
+    assert codes_after_stall(builder, tmp_path, 10, 45) == codes
+
+
+@pytest.mark.parametrize(
+    ("fault_type", "effects", "until", "codes"),
+    [
+        ("partition", partition("n1", "n3"), 40, []),
+        ("partition", partition("n1", "n3"), 50, ["not-serving"]),
+        ("pause", [{"paused": ["n3"]}], 40, ["not-serving"]),
+        ("pause", [{"paused": ["d1"]}], 40, []),
+        ("host-kill", [{"down": ["d1"]}], 40, []),
+        ("kill", [{"down": ["d1"]}], 40, ["not-serving"]),
+    ],
+)
+def test_a_dead_connection_may_outlast_a_silent_fault(
+    fault_type: str, effects: Any, until: int, codes: list[str], tmp_path: Path
+) -> None:
+    builder = cluster(**TIMEOUT)
+    builder.fault("f1", fault_type, effects, 12, 15)
+    assert codes_after_stall(builder, tmp_path, 12, until) == codes
+
+
+def test_an_isolated_leader_has_the_plain_deadline(tmp_path: Path) -> None:
+    builder = cluster(**TIMEOUT)
+    builder.hit(partition("n1", f"n2 n3 {CONTROLLERS}"), 10, 50)
+    builder.promote("n2", 25, "n3")
+    builder.streams("n1", "n2", 51)
+    assert [one.code for one in builder.finish().check(tmp_path).violations] == ["no-leader"]

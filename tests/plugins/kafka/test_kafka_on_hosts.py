@@ -1,0 +1,44 @@
+"""Real Kafka gets the right answer under each schedule in examples/kafka (docs/kafka.md)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.plugins.catalog.test_catalog_on_hosts import run_and_check
+from tests.support.lab_runs import uncertain_reasons
+from tests.support.paths import ROOT
+
+pytestmark = [pytest.mark.lab, pytest.mark.kafka, pytest.mark.timeout(1300)]
+
+
+@pytest.mark.parametrize(
+    ("system", "schedule", "failures", "warnings", "advice"),
+    [
+        ("kafka", "failovers", set(), set(), ""),
+        ("kafka/acks=1", "isolate-leader", set(), {"lost-write", "two-primaries"}, "acks=all"),
+        ("kafka", "stale-survivor", set(), {"no-leader"}, "unclean.leader.election.enable"),
+        ("kafka/unclean.leader.election.enable=true", "stale-survivor", set(), {"lost-write"}, "enable=false"),
+        ("kafka", "last-replica", set(), set(), ""),
+        ("kafka/min.insync.replicas=1", "last-replica", set(), {"lost-write"}, "min.insync.replicas=2"),
+        ("kafka@3.9.1", "last-replica", {"lost-write"}, set(), "another server still had"),
+        ("kafka", "blackout", set(), {"lost-write"}, "log.flush.interval.messages=1"),
+        ("kafka/log.flush.interval.messages=1", "blackout", set(), set(), ""),
+        ("kafka", "leader-without-followers", set(), {"stuck-leader"}, "min.insync.replicas"),
+        ("kraft", "isolate-controller", set(), set(), ""),
+        ("kraft@3.6.2", "isolate-controller", {"stale-leader"}, set(), ""),
+        ("kraft", "clock-steps-back", {"no-leader"}, set(), ""),
+        ("kraft@3.9.1", "clock-steps-back", set(), set(), ""),
+    ],
+)
+def test_a_schedule_gets_its_right_answer(
+    system: str, schedule: str, failures: set[str], warnings: set[str], advice: str, tmp_path: Path
+) -> None:
+    verdict = run_and_check(tmp_path, f"run --system {system} --schedule {ROOT}/examples/kafka/{schedule}.toml")
+    findings = [*verdict.violations, *(warning for result in verdict.results for warning in result.warnings)]
+    assert {violation.code for violation in verdict.violations} == failures
+    assert {finding.code for finding in findings} >= warnings
+    assert ("lost-write" in failures | warnings) == any(finding.code == "lost-write" for finding in findings)
+    assert advice in " ".join(finding.advice for finding in findings)
+    assert not uncertain_reasons(verdict)
