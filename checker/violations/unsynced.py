@@ -8,14 +8,16 @@ have it in memory. So the write may be lost only if at least that many servers l
     only n1 loses power                  lost      |--- cut ---|      kept      a failure: another server had them
 
 Only the power cuts between the lost writes and the next write that was kept count. Later ones cannot be the cause.
+A server that has caught up since its power cut has the writes again, so that power cut no longer counts either.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from onethrone.checker.facts.intervals import FOREVER
+from onethrone.checker.facts.intervals import FOREVER, Intervals, sweep
 from onethrone.checker.facts.power_cuts import without_power
+from onethrone.checker.facts.replicas import POLL_NS
 from onethrone.checker.facts.table import Table
 from onethrone.checker.model.ledger import Write
 from onethrone.checker.model.results import ViolationRecord
@@ -35,7 +37,7 @@ def explain(table: Table, finding: ViolationRecord, windows: Sequence[Sequence[W
     finding.message += f"; {join_with_and(hosts)} lost power"
     if len(hosts) < copies:
         finding.message += f", but each write had to be on at least {copies} servers"
-        finding.advice = f"Only {join_with_and(hosts)} lost power, so another server still had these writes"
+        finding.advice = f"Only {join_with_and(hosts)} lost power at that time, so another server had these writes"
         return False
     finding.setting = settings.sync_setting
     remedies = " or ".join(filter(None, (settings.loss_setting, settings.sync_setting)))
@@ -44,8 +46,18 @@ def explain(table: Table, finding: ViolationRecord, windows: Sequence[Sequence[W
 
 
 def _lost_power(table: Table, window: Sequence[Write]) -> list[str]:
-    """Returns the servers that were without power between these lost writes and the next write that was kept."""
+    """Returns the most servers that lacked these lost writes at one time, because they had lost power."""
     since, last_sent = window[0].request.time, window[-1].request.time
     kept = client_writes.account(table).with_fate("found")
     until = min((write.request.time for write in kept if write.request.time > last_sent), default=FOREVER)
-    return [host for host in table.run.voters if without_power(table, host).overlapping(since, until)]
+    lacking = sweep({host: _until_caught_up(table, host, since, until) for host in table.run.voters}, sorted)
+    latest_first = reversed([hosts for _, _, hosts in lacking])
+    return max(latest_first, key=len)
+
+
+def _until_caught_up(table: Table, host: str, since: int, until: int) -> Intervals:
+    """Returns the times from each of a host's power cuts in this period until it steadily followed a primary again."""
+    follows = table.when("follows", of=host).recorded - table.when("assumed", of=host).recorded
+    steady = Intervals((start, end) for start, end in follows if end - start > POLL_NS)
+    cuts = without_power(table, host).overlapping(since, until)
+    return Intervals((start, steady.first_from(end)) for start, end in cuts)

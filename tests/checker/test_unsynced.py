@@ -57,3 +57,19 @@ def test_a_loss_after_enough_power_cuts_is_a_warning_that_names_the_setting(tmp_
 )
 def test_any_other_loss_fails(crashes: dict[str, str], options: dict[str, Any], tmp_path: Path) -> None:
     assert [violation.code for violation in loss(tmp_path, crashes, **options).violations] == ["lost-write"]
+
+
+@pytest.mark.parametrize(("has_caught_up", "outcome"), [(True, "failed"), (False, "warnings")])
+def test_an_earlier_power_cut_counts_until_its_server_has_caught_up(
+    has_caught_up: bool, outcome: str, tmp_path: Path
+) -> None:
+    run = {"unjudged": ["unique-leader", "epochs", "evidence"], "bounds": DEADLINES}
+    builder = PrimaryHistoryBuilder(3, run, **SETTINGS)
+    builder.writes("n1", 1, 1, 10)
+    crash(builder, "n2", "power-cut", 3)
+    if has_caught_up:
+        builder.streams("n2", "n1", 6)
+    crash(builder, "n1", "power-cut", 10)
+    builder.promote("n1", 13, "n2", "n3")
+    builder.writes("n1", 10, 14, 62)
+    assert builder.finish(n1=[[10, 57]]).check(tmp_path).outcome == outcome
