@@ -25,7 +25,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from onethrone.checker.model.schema import Members, RunOp
-from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, Message
+from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, Message, UsageError
 from onethrone.harness.hosts import leftovers, reboots
 from onethrone.harness.hosts.injector_client import Line
 from onethrone.harness.hosts.injectors import Injectors
@@ -47,6 +47,7 @@ from onethrone.harness.runs.servers.store_leader import StoreLeader
 from onethrone.harness.systems.interface import System
 from onethrone.harness.systems.members import REFUSED, ServerAccess
 from onethrone.harness.util import masking
+from onethrone.harness.util.process.exit_codes import WRONG_INPUT
 from onethrone.harness.workloads.interface import OperationFailed, OutcomeUnknown
 from onethrone.nemesis.faults import Request
 from onethrone.nemesis.injector import ARCHIVE
@@ -95,6 +96,10 @@ def log_period_s(detect_s: float) -> float:
     `LOG_PERIOD_MAX_S`.
     """
     return min(max(READ_PERIOD_S, detect_s / READS_PER_DETECTION), LOG_PERIOD_MAX_S)
+
+
+class RejectedSettings(UsageError):
+    """A command that initializes the cluster has found a mistake in the user's settings."""
 
 
 class Deployment:
@@ -368,7 +373,10 @@ class Deployment:
                     self._init_output = self._run_init_command(host, argv, self._init_output, within_s)
 
     def _run_init_command(self, host: str, argv: Sequence[str], stdin: bytes, within_s: float) -> bytes:
-        """Runs one initialization command on the host as root, and returns its output. Raises HarnessError."""
+        """Runs one initialization command on the host as root, and returns its output.
+
+        Raises RejectedSettings if the command exits with `WRONG_INPUT`, and HarnessError for any other failure.
+        """
         remote, deadline_s = self.cluster.remotes[host], within_s + INIT_GRACE_S
         command = self.cluster.privilege[host] + remote.limited(
             deadline_s, *self.installation.with_programs(host, argv)
@@ -377,6 +385,8 @@ class Deployment:
         if result.status != 0:
             why = " ".join(result.stderr[-QUOTED_BYTES:].decode(errors="replace").split())
             why = why or f"a command that initializes the cluster failed with exit code {result.status}"
+            if result.status == WRONG_INPUT:
+                raise RejectedSettings(why, where=host, remedy="Correct the setting. No fault was injected.")
             advice = "" if self.order.is_gone(host) else Message(" ", boot_timeout.more_time_advice(within_s))
             raise HarnessError(
                 "\n  ".join([f"{host}: {why}", *self.order.quote_errors(self.installation.servers)]),

@@ -46,6 +46,7 @@ from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import programs
 from onethrone.harness.runs.checking import write_verdict
+from onethrone.harness.runs.deployment import RejectedSettings
 from onethrone.harness.runs.election_rules import NoContenderLed
 from onethrone.harness.runs.error_text import describe_error
 from onethrone.harness.runs.live_view import screen
@@ -86,6 +87,7 @@ SETUP_ERRORS: dict[type, str] = {
     NoContenderLed: NoContenderLed.summary,
     NoEpochs: "the leader reports no epoch",
     SetupFailed: "the setup failed",
+    RejectedSettings: "the system rejected a setting",
 }
 """The errors that point to a mistake in how the system was described, each with a short text for the log."""
 
@@ -146,6 +148,7 @@ def execute(
         UnrunnableCommand: A server's command needs a program that its host does not have.
         NoContenderLed: In a plug-in's kind of election, nobody became the first leader.
         SetupFailed: A service failed, or a dependency was never met.
+        RejectedSettings: A command that initializes the cluster rejected the settings.
         NoEpochs: The system guarantees `unique-leader`, but its first leader reports no epoch.
     """
     # Messages get timestamps only once the history begins, so that their times match the history's.

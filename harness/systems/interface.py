@@ -688,7 +688,8 @@ class ServerSpec:
             seconds for which a command may wait or retry, and returns the commands. They run once, as root, as soon as
             the servers have been started. The hosts take turns: each runs its first command, then each runs its second,
             and so on. Each command gets the previous command's output on standard input, so a token can be passed from
-            host to host. If a command fails, the run ends and shows the command's standard error.
+            host to host. If a command fails, the run ends and shows the command's standard error. The exit code 254
+            means that the user's settings are wrong.
         prepare: A command that creates what the faults need, such as tables or streams. It runs only on the first host,
             as soon as all servers follow the same leader. With `Features.groups_prepared`, it runs as soon as all
             servers have started, and must wait for them to be ready.

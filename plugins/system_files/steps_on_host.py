@@ -9,8 +9,9 @@ step before it:
     init, join     server 1 runs `init`, and the others run `join`. Each saves and prints the output of `init`
     initialized    from now on the server counts as started, so the time until now counts against no deadline
 
-`init` and `join` are retried for SECONDS. A step that fails says why on standard error, and exits with 1. The step
-`step_down` injects the step-down fault. Two more steps are for membership changes:
+`init` and `join` are retried for SECONDS. A step that fails says why on standard error, and exits with 1. If its
+command exits with BAD_INPUT, so does the step, at once. The step `step_down` injects the step-down fault. Two more
+steps are for membership changes:
 
     renew          before a server joins: recreate its working directory, with the output of `init` from standard input
     run            run COMMAND once, and print its output. Exit with REFUSED if it does
@@ -55,6 +56,8 @@ REASON_MAX = 150
 """Maximum number of characters that `run` quotes. A progress line has room for them, and the reason comes last."""
 REFUSED = 3
 """The exit code for a refused membership change, as in `harness.systems.members`."""
+BAD_INPUT = 254
+"""The exit code with which a command rejects the user's settings. Onethrone itself then exits with the same code."""
 
 
 class StepFailed(Exception):
@@ -67,6 +70,12 @@ class StepRefused(StepFailed):
     """A membership command was refused, so it certainly changed nothing."""
 
     exit_code = REFUSED
+
+
+class BadInput(StepFailed):
+    """A command rejected the user's settings, so a retry cannot help."""
+
+    exit_code = BAD_INPUT
 
 
 class CommandAttempt(NamedTuple):
@@ -129,13 +138,15 @@ def check_server(commands: Commands) -> None:
 def retry(commands: Commands, key: str, within_s: float) -> bytes:
     """Runs the configured command `key` until it succeeds, and returns its stdout.
 
-    Raises StepFailed after `within_s` seconds, or if the server exits.
+    Raises StepFailed after `within_s` seconds, if the server exits, or if the command exits with BAD_INPUT.
     """
     deadline, failure = time.monotonic() + within_s, ""
     while True:
         last = attempt(commands, commands.config[key], deadline)
         if last.code == 0:
             return last.stdout
+        if last.code == BAD_INPUT:
+            raise BadInput(last.quoted or f"`{key}` exited with {BAD_INPUT}, and printed nothing")
         check_server(commands)
         # The deadline may kill the last attempt. If that printed nothing new, the previous failure says more.
         if last.code is not None or not failure or last.quoted not in failure:

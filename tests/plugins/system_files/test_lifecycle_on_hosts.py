@@ -84,6 +84,12 @@ def test_an_init_that_fails_ends_the_run_before_the_first_fault_and_blames_nobod
     assert check(folder).valid == "unknown"
 
 
+def test_an_init_that_rejects_the_settings_is_bad_input_and_is_not_retried(tmp_path: Path) -> None:
+    code, output = run(tmp_path, "", "--set", "init=test -e tried && exit; touch tried; echo no such setting; exit 254")
+    assert code == 254, output
+    assert "n1: no such setting" in output
+
+
 EXITING = r"""
 detect_s = 0.5
 start = '''
