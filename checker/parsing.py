@@ -38,6 +38,7 @@ from onethrone.checker.model.schema import (
     Members,
     PromotionRefusedOp,
     Reconfigure,
+    ReplicasOp,
     RunOp,
     Started,
     State,
@@ -126,7 +127,16 @@ def _check_refusal(op: Op, run: RunOp) -> None:
     _check_hosts(f"{op.f!r}: replicas", refusal.replicas or [], run)
 
 
-_REMARK_CHECKS = {"status": _check_status, "promotion-refused": _check_refusal}
+def _check_replicas(op: Op, run: RunOp) -> None:
+    """Validates a `replicas` op without converting its value. Raises InvalidValue if it is malformed."""
+    try:
+        replicas = msgspec.convert(op.value, ReplicasOp)
+    except msgspec.ValidationError as error:
+        raise InvalidValue(f"the value of {op.f!r} is invalid: {error}") from None
+    _check_hosts(repr(op.f), [*replicas.in_sync, *replicas.eligible], run)
+
+
+_REMARK_CHECKS = {"status": _check_status, "promotion-refused": _check_refusal, "replicas": _check_replicas}
 
 
 def _check(op: Op, value: Any, run: RunOp | None) -> None:

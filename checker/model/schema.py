@@ -737,6 +737,15 @@ class PromotionRefusedOp(msgspec.Struct):
     group: str | None = None
 
 
+class ReplicasOp(msgspec.Struct):
+    """The value of `replicas`: the replicas that a server reports as safe to promote. It never affects a verdict."""
+
+    in_sync: list[str]
+    """The hosts that a write has to reach."""
+    eligible: list[str] = []
+    """The hosts that may be promoted although they are not in sync."""
+
+
 class RepairedOp(msgspec.Struct):
     """The value of `repaired`: the server did not rejoin with the data that `fault` left, so its data was restored."""
 
@@ -977,6 +986,7 @@ class End(msgspec.Struct):
 
 
 UNSORTED_REPORTS = frozenset(
-    {"toggle", "complaint", "unreadable", "unmatched", "status", "ready", "symptom", "address", "promotion-refused"}
+    {"toggle", "complaint", "unreadable", "unmatched", "status", "ready", "symptom", "address"}
+    | {"promotion-refused", "replicas"}
 )
 """The `f` of host ops that change no state, and so are not sorted."""

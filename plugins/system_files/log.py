@@ -21,7 +21,7 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Annotated, TypedDict
 
@@ -36,6 +36,7 @@ from onethrone.plugins.system_files.patterns import PatternSet
 from onethrone.plugins.system_files.state import ROLE_KEYS, ProcessStateTracker, Update, Visibility, stored_state
 from onethrone.systems import (
     HostTime,
+    OpReport,
     ProcessStarted,
     PromotionRefused,
     ReportedError,
@@ -161,6 +162,8 @@ class PatternLogParser:
         self._partial = ""
         self._last: StateReport | None = None
         """The server's latest report, without its time and its vote."""
+        self._replicas: Mapping[str, list[str]] | None = None
+        """The replicas that the server listed last."""
         self._answered_s = 0.0
         """When the previous answer came, on the host's clock."""
         self._silent_s: float | None = None
@@ -220,6 +223,7 @@ class PatternLogParser:
         if update.role is not None or update.highest_epoch >= 0:
             self.log.interrupt(update.highest_epoch if update.role is None else None)
         yield from self._apply_alias_and_error(update, text)
+        yield from self._listed_replicas(update)
         yield from self.apply(update)
 
     def _refused_promotions(self, text: str) -> Iterator[PromotionRefused]:
@@ -227,6 +231,19 @@ class PatternLogParser:
         if self._refusals:
             for setting in self._refusals.match_line(text):
                 yield PromotionRefused(WHEN_READ, setting, text.strip()[:LINE_MAX])
+
+    def _listed_replicas(self, update: Update) -> Iterator[OpReport]:
+        """Yields a `replicas` op if the server lists other replicas than before. Unknown names are left out."""
+        if update.replicas is None:
+            if update.role is not None:  # in a new role, even the same lists are news
+                self._replicas = None
+            return
+        if update.replicas != self._replicas:
+            self._replicas = update.replicas
+            yield OpReport(WHEN_READ, "replicas", {key: self._hosts(names) for key, names in update.replicas.items()})
+
+    def _hosts(self, names: list[str]) -> list[str]:
+        return sorted({host for name in names if (host := self.names.host_of(name, self._host))})
 
     def apply(self, update: Update) -> Iterator[ServerReport]:
         """Applies an update as if it came from a log line, and yields the resulting reports."""
@@ -271,6 +288,7 @@ class PatternLogParser:
             return
         yield from self._apply_alias_and_error(update, text or "")
         yield from self._refused_promotions(text or "")
+        yield from self._listed_replicas(update)
         self._state.apply_answer(update)
         yield from self._report_changes(HostTime(error_ns=round(took_s * 1e9)))
         waited_s = min(at_s - self._answered_s, POLL_DEADLINE_S)  # a pause of the server stops its polls too

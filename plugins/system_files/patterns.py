@@ -51,6 +51,7 @@ FIELDS = {
     "votes": ("leader", "epoch"),
     "alias": ("alias",),
     "error": ("message",),
+    "replicas": ("in_sync", "eligible"),
 }
 """The values that a pattern may capture, by its key."""
 IMPORT_FIELDS = {

@@ -28,11 +28,12 @@ Example: the log drops the line in which a leader steps down.
 from __future__ import annotations
 
 import contextlib
+import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from onethrone.plugins.system_files.patterns import INTERRUPTED, Captures, PatternSet, Text, parse_epoch
+from onethrone.plugins.system_files.patterns import FIELDS, INTERRUPTED, Captures, PatternSet, Text, parse_epoch
 from onethrone.systems import GrantedEpoch, HostTime, StateReport, StoredState
 
 ROLE_KEYS = ("leads", "follows", "no_leader", "steps_down")
@@ -49,6 +50,7 @@ NO_VOTE = ("", "0", "-1", "none", "null", "nil")
 Resolve = Callable[[str], str | None]
 """Takes a name, and returns the ID of the server that it refers to, or None."""
 
+_LISTED_NAME = re.compile(r"[\w.:-]+")
 _NOW = HostTime()
 _LOOKING = StateReport(_NOW, "LOOKING")
 _FOLLOWING = StateReport(_NOW, "FOLLOWING")
@@ -67,6 +69,7 @@ class Update:
         vote: A vote that it cast.
         alias: A name of its own.
         error: The message of an error.
+        replicas: The server names in each list that a `replicas` pattern captured, by the name of the capture.
         from_poll: Whether this comes from a poll, and not from the log.
         interrupted: Whether the role comes from several lines, between which the state changed.
     """
@@ -78,6 +81,7 @@ class Update:
     vote: GrantedEpoch | None = None
     alias: str | None = None
     error: str | None = None
+    replicas: Mapping[str, list[str]] | None = None
     from_poll: bool = False
     interrupted: bool = False
 
@@ -102,6 +106,7 @@ class Update:
             None if vote_epoch is None or candidate is None else GrantedEpoch(vote_epoch, candidate),
             _name(matches.get("alias", {}), "alias"),
             matches.get("error", {}).get("message"),
+            _lists(matches["replicas"]) if "replicas" in matches else None,
             from_poll,
             INTERRUPTED in captures,
         )
@@ -119,6 +124,11 @@ def _epoch(captures: Captures) -> int | None:
     """
     epoch = parse_epoch(captures.get("epoch", "-1"))
     return None if epoch < 0 else epoch
+
+
+def _lists(captures: Captures) -> dict[str, list[str]]:
+    """Returns the names in each list that a `replicas` pattern may capture, whatever separates or quotes them."""
+    return {field: _LISTED_NAME.findall(captures.get(field, "")) for field in FIELDS["replicas"]}
 
 
 def _name(captures: Captures, field: str) -> str | None:

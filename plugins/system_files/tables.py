@@ -84,6 +84,7 @@ class PatternsTable(msgspec.Struct, frozen=True):
     votes: Patterns = ()
     alias: Patterns = ()
     error: Patterns = ()
+    replicas: Patterns = ()
 
     def by_key(self) -> dict[str, Patterns]:
         """Returns the patterns of each key that has any."""

@@ -56,6 +56,12 @@ def test_an_outage_after_all_servers_were_killed_says_so(tmp_path: Path, monkeyp
     assert "there was no healthy majority to elect a leader" in markdown
 
 
+def test_an_explanation_has_the_replicas_that_a_server_lists() -> None:
+    history = led()
+    history.add("n3", "info", "replicas", {"in_sync": ["n3"], "eligible": ["n1", "n2"]}, at=5)
+    assert "n3 lists n3 as in sync, and n1 and n2 as eligible to lead" in str(between(history, 4, 6))
+
+
 def test_the_longest_outage_has_the_faults_of_servers_that_neither_lost_nor_won(tmp_path: Path) -> None:
     """The report of `make run` once told this as "n5 is killed, n4 is down, n4 becomes the leader"."""
     history = led(5)

@@ -14,7 +14,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
-from onethrone.harness.systems.reports import PromotionRefused, ReportedError
+from onethrone.harness.systems.reports import OpReport, PromotionRefused, ReportedError
 from onethrone.plugins.attach.system import RunningServer, SupportsAttach
 from tests.harness.systems.excerpts import states_of
 from tests.support.paths import ROOT
@@ -204,3 +204,14 @@ def test_a_slow_switchover_counts_as_accepted_on_python_3_9(monkeypatch: pytest.
     monkeypatch.setattr("socket.timeout", timeout)
     monkeypatch.setitem(request_switchover.__globals__, "rest_api", Mock(side_effect=timeout))
     assert request_switchover("n1", [{"name": "n2", "role": "replica"}]) == "accepted: switching over to n2"
+
+
+def test_each_change_of_the_synchronous_standbys_is_recorded() -> None:
+    parser = registry.create("patroni", None, ENSEMBLE).server("n1").parser()
+    lists = ("['n2']", "['n2']", "['n2', 'stranger', 'n1']")
+    lines = (f"2027-01-02 03:58:39,619 INFO: Synchronous standby status assigned to {names}" for names in lists)
+    reports = [report for line in lines for report in parser.parse(line) if isinstance(report, OpReport)]
+    assert [(report.f, report.fields["in_sync"]) for report in reports] == [
+        ("replicas", ["n2"]),
+        ("replicas", ["n1", "n2"]),
+    ]
