@@ -56,7 +56,7 @@ ROLES = {LEADER: 1.0, FOLLOWER: 0.9, COORDINATORS: 0.7}
 """The roles that the sweep hits, with their weights in the order of probes."""
 PARTIAL_SHAPES = ("deaf", "mute", "link", "split", FROM_STORE, FROM_PEERS)
 """The shapes in which a partition counts as a fault of its own, besides isolating its target."""
-EFFECTS = {"drops": 1.0, "disk": 1.0, "down": 0.9, "paused": 0.8}
+EFFECTS = {"drops": 1.0, "disk": 1.0, "clock": 1.0, "down": 0.9, "paused": 0.8}
 OTHER_EFFECTS = 0.5
 """The weight of a fault in the order of probes, by its effect. The others only degrade a server or a link."""
 VARIANT = 0.7
@@ -150,7 +150,8 @@ class SweepRules(GeneratorRules):
         suited = script.suited(usable)
         if probe.shape == "split":
             target += ", follower"  # the first host of a list is the affected server
-        return [template._replace(targets=target) for template in usable if template in suited]
+        variant = FAULT_TYPES[probe.fault_type].probe_variant
+        return [each._replace(targets=target, variant=variant or each.variant) for each in usable if each in suited]
 
     def weight(self, context: Context, probe: Probe) -> float:
         """Returns a rough guess at how likely the probe is to expose a bug. It only decides which come first."""

@@ -22,6 +22,11 @@ from onethrone.nemesis.formatting import join_names
 JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
 BACK = "back"
 """The variant of a jump that goes back. It only suits hosts whose default mode is `WALL`."""
+LONG_JUMP, JUMP_MAX_MS = "long-jump", 60_000
+"""The variant of the longest generated jump, and its size before it is scaled: 40 failure detection timeouts.
+
+When a jump ends, the wall clock steps back. A timer that reads the wall clock then stalls for the length of the jump.
+That shows only if the stall outlasts the failover deadline."""
 MODE, WALL, MONOTONIC = "mode", "wall", "monotonic"
 
 _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE: ""}
@@ -59,6 +64,8 @@ class ServerClockFault(OnServers):
         FaultTemplate(name, "random", variant=STROBE),
         FaultTemplate(name, "follower", variant=FREEZE),
     )
+    probe_variant = LONG_JUMP
+    has_lasting_damage = True
     simplicity = 5
     request = {"do": "clock"}
     default_use = DefaultUse.ALWAYS
@@ -92,10 +99,11 @@ class ServerClockFault(OnServers):
     def pick_params(self, rng: random.Random, variant: str) -> Params:
         # All variants use `rng`, whichever is returned. Changing that would change the schedule of every seed.
         by_variant: dict[str, Params] = {
-            JUMP: {"change": JUMP, "offset_ms": log_uniform(rng, 500, 60_000)},
+            JUMP: {"change": JUMP, "offset_ms": log_uniform(rng, 500, JUMP_MAX_MS)},
             SKEW: {"change": SKEW, "rate": rng.choice((0.5, 0.7, 0.9, 1.2, 2.0, 4.0))},
             STROBE: {"change": STROBE, "period_ms": log_uniform(rng, 50, 800)},
             FREEZE: {"change": FREEZE},
+            LONG_JUMP: {"change": JUMP, "offset_ms": JUMP_MAX_MS},
         }
         by_variant[BACK] = {"change": JUMP, "offset_ms": -by_variant[JUMP]["offset_ms"]}
         return by_variant.get(variant, {})

@@ -284,6 +284,9 @@ class FaultType:
     has_lasting_damage: ClassVar[bool] = False
     """Whether a shrink should suspect it of violations that show long after it has ended."""
 
+    probe_variant: ClassVar[str] = ""
+    """The variant that the sweep injects, if the others rarely leave damage behind. Default: those of the templates."""
+
     simplicity: ClassVar[int] = LEAST_SIMPLE
     """The shrinker's order of preference. 0 is the simplest."""
 

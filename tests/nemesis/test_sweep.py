@@ -52,6 +52,13 @@ def test_every_fault_type_that_can_hit_one_server_is_swept_on_every_role() -> No
     assert "pause-coordinators-probe" in sweep_options(PRIMARY).weights
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_a_clock_probe_steps_the_clock_back_by_more_than_a_deadline(seed: int) -> None:
+    fault, *_ = generator.scenario_named("clock-follower-probe").generate(ScenarioScript(random.Random(seed), VOTERS))
+    assert fault.params["change"] == "jump"
+    assert fault.params["offset_ms"] > 3 * 1000 * VOTERS.recovery_s
+
+
 def test_the_sweep_never_makes_a_server_necessary_after_destroying_its_data() -> None:
     assert set(sweep_options(Context(3, ["wipe", "stop"])).weights) == {"stop-leader-probe", "stop-follower-probe"}
 
