@@ -33,7 +33,9 @@ PREFIX = b"onethrone-value="
 EARLIEST, LATEST = -2, -1
 """The timestamps with which ListOffsets asks for the start of the log, and for its high watermark."""
 NO_LEADER = ANY_EPOCH = CONSUMER = -1
-NOT_ENOUGH_REPLICAS, TOPIC_ALREADY_EXISTS = 19, 36
+NOT_ENOUGH_REPLICAS, TOPIC_ALREADY_EXISTS, INVALID_CONFIG = 19, 36, 40
+BAD_INPUT = 254
+"""The exit code with which `init` rejects the settings (docs/system-files.md, "Initializing the cluster")."""
 BROKER_RESOURCE, UNKNOWN_TYPE = 4, 0
 FETCH_BYTES = 1 << 24
 REQUEST_MS = 30_000
@@ -214,6 +216,9 @@ def create(replicas: int) -> None:
         topic_class, name=TOPIC, num_partitions=1, replication_factor=replicas, assignments=[], configs=configs
     )
     (result,) = broker.call(CreateTopicsRequest(version=4, topics=topics, timeout_ms=REQUEST_MS)).topics
+    if result.error_code == INVALID_CONFIG:
+        print(f"Kafka accepts a setting neither for its brokers nor for a topic: {result.error_message}")
+        sys.exit(BAD_INPUT)
     if result.error_code not in (0, TOPIC_ALREADY_EXISTS):
         sys.exit(f"Kafka refused to create the topic: {result.error_message}")
     if len(metadata(broker).isr_nodes) < replicas:
