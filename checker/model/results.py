@@ -103,7 +103,7 @@ class ViolationRecord(msgspec.Struct, omit_defaults=True):
     advice: str = ""
     """What the user can change to avoid it, as a sentence without a period, or "" if we do not know."""
     setting: str = ""
-    """The name of the setting that did not work, or that asks for this outage."""
+    """The name of the setting that did not work, that asks for this outage, or that would prevent this loss."""
     service: str = msgspec.field(default="", name="application")
     """For a finding about a program that uses the cluster, and not about the cluster itself, that program's name."""
     gap: GapRecord | None = None

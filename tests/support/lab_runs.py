@@ -24,6 +24,13 @@ def onethrone(*arguments: str | Path, timeout_s: float = 240) -> subprocess.Comp
     )
 
 
+def run_and_check(folder: Path, command: str) -> Verdict:
+    """Runs an `onethrone` command that makes one run, on three hosts, and returns its verdict."""
+    process = onethrone(*command.split(), "--hosts", "lab:3", "--results", folder, timeout_s=1200)
+    assert process.returncode in (0, 1, 2), process.stdout + process.stderr
+    return check(folder / "latest")
+
+
 def latest_run(results: Path) -> Path:
     return (results / "latest").resolve()
 

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from onethrone.checker.history import read
-from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.verdict import Verdict
 from onethrone.plugins.system_files import catalog
-from tests.support.lab_runs import longest_stall_s, uncertain_reasons
+from tests.support.lab_runs import longest_stall_s, run_and_check, uncertain_reasons
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(1300)]
@@ -25,15 +23,6 @@ ISOLATE_LEADER = """
  "until": "converged",
  "faults": [{"id": "f1", "type": "partition", "shape": "isolate", "at_s": 1, "targets": "leader"}]}
 """
-
-
-def run_and_check(folder: Path, command: str) -> Verdict:
-    """Run an `onethrone` command that makes one run, on three hosts."""
-    program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
-    arguments = [*command.split(), "--hosts", "lab:3", "--results", str(folder)]
-    process = subprocess.run([*program, *arguments], capture_output=True, text=True, timeout=1200, check=False)
-    assert process.returncode in (0, 1, 2), process.stdout + process.stderr
-    return check(folder / "latest")
 
 
 def calm_writes(run: Path) -> list[bool]:

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.plugins.catalog.test_catalog_on_hosts import run_and_check
-from tests.support.lab_runs import uncertain_reasons
+from tests.support.lab_runs import onethrone, run_and_check, uncertain_reasons
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.kafka, pytest.mark.timeout(1300)]
@@ -42,3 +41,9 @@ def test_a_schedule_gets_its_right_answer(
     assert ("lost-write" in failures | warnings) == any(finding.code == "lost-write" for finding in findings)
     assert advice in " ".join(finding.advice for finding in findings)
     assert not uncertain_reasons(verdict)
+
+
+def test_a_misspelled_setting_is_bad_input(tmp_path: Path) -> None:
+    result = onethrone(*["run", "--hosts", "lab:3", "--system", "kafka", "--set", "segment.byts=5", "--results"], tmp_path)
+    assert result.returncode == 254, result.stderr
+    assert "Unknown topic config name: segment.byts" in result.stderr
