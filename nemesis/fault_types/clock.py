@@ -65,7 +65,6 @@ class ServerClockFault(OnServers):
         FaultTemplate(name, "follower", variant=FREEZE),
     )
     probe_variant = LONG_JUMP
-    has_lasting_damage = True
     simplicity = 5
     request = {"do": "clock"}
     default_use = DefaultUse.ALWAYS

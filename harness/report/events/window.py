@@ -69,8 +69,9 @@ def window_of(evidence: RunEvidence, finding: ViolationRecord, about: Sequence[R
 
 
 def _times_hit(timeline: Timeline, host: str, until: int) -> list[int]:
-    """Returns when each fault that was aimed at a host began, in the `RECENT_NS` before `until`."""
-    faults = (fault for fault in timeline.faults.values() if fault.happened and host in fault.targets)
+    """Returns when each fault that singled out a host began, in the `RECENT_NS` before `until`."""
+    hits = (fault for fault in timeline.faults.values() if fault.happened and host in fault.targets)
+    faults = (fault for fault in hits if len(fault.targets) <= SUSPECTS_MAX)
     return sorted(fault.since for fault in faults if until - RECENT_NS <= fault.since <= until)
 
 

@@ -62,6 +62,15 @@ def test_an_explanation_has_the_replicas_that_a_server_lists() -> None:
     assert "n3 lists n3 as in sync, and n1 and n2 as eligible to lead" in str(between(history, 4, 6))
 
 
+def test_a_fault_on_all_servers_does_not_hide_the_last_fault_on_a_suspect() -> None:
+    history = led()
+    history.fault("f1", "pause", [{"paused": ["n1"]}], begin=2, end=3, hosts=["n1"])
+    history.fault("f2", "pause", [{"paused": history.hosts}], begin=8, end=12, hosts=history.hosts)
+    outage = outage_record("", 10 * S, 11 * S)
+    outage.servers = ["n1"]
+    assert "n1 is paused" in str(explain_violation(RunEvidence.of(history.ops, []), outage))
+
+
 def test_the_longest_outage_has_the_faults_of_servers_that_neither_lost_nor_won(tmp_path: Path) -> None:
     """The report of `make run` once told this as "n5 is killed, n4 is down, n4 becomes the leader"."""
     history = led(5)
