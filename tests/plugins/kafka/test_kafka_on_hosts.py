@@ -44,6 +44,6 @@ def test_a_schedule_gets_its_right_answer(
 
 
 def test_a_misspelled_setting_is_bad_input(tmp_path: Path) -> None:
-    result = onethrone(*["run", "--hosts", "lab:3", "--system", "kafka", "--set", "segment.byts=5", "--results"], tmp_path)
+    result = onethrone("run", "--hosts", "lab:3", "--system", "kafka", "--set", "segment.byts=5", "--results", tmp_path)
     assert result.returncode == 254, result.stderr
     assert "Unknown topic config name: segment.byts" in result.stderr
