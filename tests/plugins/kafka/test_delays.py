@@ -84,3 +84,15 @@ def test_an_isolated_leader_has_the_plain_deadline(tmp_path: Path) -> None:
     builder.promote("n2", 25, "n3")
     builder.streams("n1", "n2", 51)
     assert [one.code for one in builder.finish().check(tmp_path).violations] == ["no-leader"]
+
+
+def test_a_failover_is_not_explained_as_a_lack_of_controllers(tmp_path: Path) -> None:
+    builder = cluster()
+    builder.hit(partition("n1", f"n2 n3 {CONTROLLERS}"), 10, 50)
+    builder.writes("n1", 1, 1, 10)
+    builder.promote("n2", 18, "n3")
+    builder.writes("n2", 10, 10, 19, "info")
+    builder.writes("n2", 19, 19, 102)
+    builder.streams("n1", "n2", 51)
+    results = builder.finish(100, n2=[[1, 101]]).check(tmp_path).results
+    assert "no controller" not in " ".join(gap.describe() for result in results for gap in result.gaps)
