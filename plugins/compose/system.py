@@ -265,8 +265,12 @@ def needs_first_boot(file: SystemFile) -> bool:
 
 @cache
 def formats() -> list[LogFormat]:
-    """Returns all recognizable log formats: those of `onethrone import`, and those of the other catalog systems."""
-    return [*registry.log_formats(), *log_format.of_servers().values()]
+    """Returns all recognizable log formats: those of `onethrone import`, and those of the other catalog systems.
+
+    A format is left out if its system's own runs do not trust the log to show who is leader.
+    """
+    polled = log_format.polled_systems()
+    return [*(known for known in registry.log_formats() if known.name not in polled), *log_format.of_servers().values()]
 
 
 def format_of(system: str) -> LogFormat | None:

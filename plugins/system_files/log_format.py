@@ -128,11 +128,12 @@ def built_in() -> dict[str, FileLogFormat]:
 def _read_formats(paths: tuple[tuple[str, Path], ...]) -> dict[str, FileLogFormat]:
     formats = {}
     for name, path in paths:
-        file = schema.read_for_import(catalog.systems().get(name, path))
-        run_as = name if file.start else ""
-        if file.start and file.log_format != name:
+        system = catalog.systems().get(name)
+        if system and toml.read(system, noun="system file").get("log_format") == name:
+            file = schema.read_for_import(system)
+        else:
             file = schema.read_for_import(path)
-        formats[name] = FileLogFormat(file, run_as)
+        formats[name] = FileLogFormat(file, run_as=name if system else "")
     for name, path in paths:
         if base := toml.read(path, noun="log format").get("log_format"):
             formats[base].variants.append(formats[name])
@@ -149,6 +150,11 @@ def _read_server_formats(paths: tuple[tuple[str, Path], ...]) -> dict[str, FileL
     files = {name: schema.read_for_import(path) for name, path in paths if _logs_its_leader(path)}
     others = [name for name, file in files.items() if name not in built_in() or name in file.imports.decided_by]
     return {name: FileLogFormat(files[name], run_as=name) for name in others}
+
+
+def polled_systems() -> set[str]:
+    """Returns the catalog systems whose roles come only from a poll. Any log format of theirs is only for imports."""
+    return {name for name, path in catalog.systems().items() if not _logs_its_leader(path)}
 
 
 def _logs_its_leader(path: Path) -> bool:

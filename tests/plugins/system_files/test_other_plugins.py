@@ -18,6 +18,7 @@ from onethrone.harness.systems.logs.log_envelopes import parse_record
 from onethrone.harness.systems.packages.program_cache import HostPlatform, ProgramTree, UnavailableProgram
 from onethrone.harness.systems.packages.source import FetchRequest, ProgramSource
 from onethrone.plugin import Plugin
+from onethrone.plugins.compose.system import formats as compose_formats
 from tests.support.plugins import installed_plugins
 
 SYSTEM = """# A broker.
@@ -65,3 +66,13 @@ def test_a_plugin_brings_a_system_with_its_log_format_and_source(tmp_path: Path)
     registry.load.cache_clear()
     assert "broker" not in [known.name for known in registry.log_formats()]
     assert "no installed plug-in provides the source 'jars'" in next(programs.problems(program))
+
+
+def test_a_system_that_is_only_polled_may_have_a_log_format_for_imports(tmp_path: Path) -> None:
+    poll = "[poll]\ncommand = 'status'\nleads = 'serving'"
+    (tmp_path / "system.toml").write_text(f'# A queue.\nstart = "exec queue"\nports = [1]\n{poll}')
+    (tmp_path / "log.toml").write_text("[imports]\nleads = 'queue leads'")
+    plugin = Plugin(name="queue", summary="", offers=(Offer("system_files", "queue", lambda: tmp_path),))
+    with installed_plugins(plugin):
+        assert registry.log_format("queue").run_as == "queue"
+        assert "queue" not in [known.name for known in compose_formats.__wrapped__()]
