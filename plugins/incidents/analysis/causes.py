@@ -258,6 +258,14 @@ class ClueIndex:
             gap.is_same_leadership = gap.is_partial = True
             gap.ended_earlier = False
 
+    def predecessor(self, leader: Leader) -> str | None:
+        """Returns the other server that a leader named as the previous leader when it took over, or None."""
+        for clue in self.around(LeaderGap(leader.since, leader.since, None, group=leader.group)):
+            is_own = clue.host == leader.host and abs(clue.time - leader.since) <= SAME_TIME_NS
+            if is_own and clue.kind == "led-before" and clue.peer not in (None, leader.host):
+                return clue.peer
+        return None
+
     def vanished(self, gap: LeaderGap) -> list[str]:
         """Returns a list with the one server that the others lost contact with as the gap began.
 

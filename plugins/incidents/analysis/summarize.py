@@ -321,7 +321,7 @@ class _Group:
         reports = GapReports(gap, state, None, None, [], last=state)
         reports.note(None, state)
         reports.claims[state.host] = state.time
-        gap.old_leader = self._likely_old_leader(leader)
+        gap.old_leader = self._signs.predecessor(leader) or self._likely_old_leader(leader)
         if gap.old_leader or self._signs.vanished(gap):
             self._incident.gaps.append(gap)
             self._reports.insert(0, reports)

@@ -319,7 +319,8 @@ class _Logs:
             stays = any(event.kind != "stopped" for event in _between(own, removal.at_s, removal.at_s + NOTICE_S)[-1:])
             how = {"removed": "running"} if stays else {}
             yield Absence(host, removal.at_s, None, "remove-member", "was removed from the cluster", params=how)
-        for gap in gaps:
+        # One line may explain a gap in each group that the server led, but it shows only one fault.
+        for gap in {(gap.old_leader, gap.clues[0].op): gap for gap in reversed(gaps)}.values():
             clue = gap.clues[0]
             fault_type = (
                 _LEASE_FAULTS.get(failure_kind(clue.line), _NO_FAULT) if gap.cause == "store-lost" else _NO_FAULT

@@ -12,7 +12,7 @@ from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.logs.log_timestamps import ZONE_STEP_NS
 from onethrone.plugins.incidents.imported import Imported, ImportedFile
 from onethrone.plugins.incidents.importer.dates import Calendar
-from onethrone.plugins.incidents.importer.parts import UNDATED, UNDERSTOOD, FileFacts, LogPart, LogSplitter
+from onethrone.plugins.incidents.importer.parts import UNDATED, UNDERSTOOD, UNREADABLE, FileFacts, LogPart, LogSplitter
 from onethrone.plugins.incidents.importer.servers import IncidentCluster
 from onethrone.plugins.incidents.importer.sources import SkippedFile
 from onethrone.systems import LogFormat
@@ -26,14 +26,23 @@ def _understood_lines(part: LogPart) -> int:
     return sum(counts[UNDERSTOOD] for counts in part.counts.values())
 
 
+def _relevance(parts: Sequence[LogPart]) -> tuple[int, int, int]:
+    """Ranks a system by the leader changes that one server saw, then by state reports, then by understood lines.
+
+    The start of a cluster can take more state reports than a failover of another system in the same logs.
+    """
+    states = sum(len(part.state_times) for part in parts)
+    return max((part.leader_changes for part in parts), default=0), states, sum(map(_understood_lines, parts))
+
+
 def choose_parts(splitter: LogSplitter, formats: Sequence[LogFormat]) -> list[LogPart]:
-    """Returns the parts of the system with the most state reports, or else with the most understood lines.
+    """Returns the parts of the system that ranks highest in `_relevance`.
 
     Raises:
         UsageError: No line says anything about an election.
     """
     by_system = [[t for t in splitter.parts if t.log_format is known and _understood_lines(t)] for known in formats]
-    parts = max(by_system, key=lambda ts: (sum(len(t.state_times) for t in ts), sum(map(_understood_lines, ts))))
+    parts = max(by_system, key=_relevance)
     if not any(part.stretches for part in parts):
         raise _nothing_understood(splitter, formats, parts)
     return parts
@@ -96,6 +105,8 @@ def _describe_file(facts: FileFacts, splitter: LogSplitter, ensemble: IncidentCl
     counts: Counter[str] = sum((part.counts[facts] for part in hosts), Counter())
     counts[UNDATED] = splitter.undated[system.name, facts]
     notes = list(facts.file.notes)
+    reasons = dict.fromkeys(part.unreadable_reason for part in hosts if part.counts[facts][UNREADABLE])
+    notes += [f"some lines were left out: {reason}" for reason in reasons if reason]
     others = _other_systems(facts, splitter.parts, system, is_shared=bool(hosts))
     notes += [
         f"contains lines from {other.title}; to import those lines, pass --system {other.name}" for other in others

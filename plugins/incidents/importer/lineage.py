@@ -12,6 +12,8 @@ from reporting it, if any of these holds:
     knew before. It is also ruled out if some server was running at every moment, and no server forgot anything.
 5.  Such a start may be missing from the logs: the later leader was silent for long, and some server forgot its epochs.
 6.  The two logs overlap only because we shifted one by an offset that is not a time zone. Two clusters may look alike.
+7.  The leaders need no quorum, so a coordinator counts their epochs. It may start again from 0 while they keep running,
+    if a lease or a partition is deleted and created again.
 
 Example: n1 leads term 2. A day later all servers start at term 0, and n2 leads term 2. That is not a violation.
 """
@@ -147,6 +149,8 @@ class Lineage:
     def _is_proof(self, earlier: _Claim, later: _Claim, group: str | None, epoch: int) -> bool:
         """Returns True if two claims to one epoch certainly come from two servers of the same cluster."""
         if earlier.is_uncertain or later.is_uncertain or self._are_unrelated(earlier.server, later.server):
+            return False
+        if not getattr(later.server.parts[0].log_format, "has_quorum", True):
             return False
         servers = (earlier.server, later.server)
         life = self._lives[later.server]

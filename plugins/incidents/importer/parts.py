@@ -206,6 +206,10 @@ class LogPart:
     """Whether its server has started, and reported no state since."""
     has_taken_part: bool = False
     """Whether its server has followed, or led in a known epoch."""
+    unreadable_reason: str = ""
+    """Why its reader first gave up on a line."""
+    leader_changes: int = 0
+    """How often it names another leader of a group than before."""
     predecessor: LogPart | None = None
     """The earlier part of the same server, if the server restarted under a new address."""
 
@@ -217,6 +221,7 @@ class LogPart:
         self._has_started = False
         self._has_led: set[str | None] = set()
         """The groups in which no leadership from before its first line can still come to light."""
+        self._leaders: dict[str | None, str] = {}
         self._win: PendingOp | None = None
         """The last state event, if the server became leader with it. A slow promotion revokes it."""
         self._promotion: StateReport | None = None
@@ -265,7 +270,7 @@ class LogPart:
             self._note_warning(record, at, reports, outcome)
             for report in sorted(reports, key=lambda report: isinstance(report, Symptom) and report.kind == "contact"):
                 if isinstance(report, UnreadableLine):
-                    outcome = UNREADABLE
+                    outcome, self.unreadable_reason = UNREADABLE, self.unreadable_reason or report.why
                 else:
                     self._take(report, at, is_guess or (record.maybe_cut and self._may_lack_digits(report, record)))
         except Exception:  # noqa: BLE001 - a plug-in's reader: whatever it raises, it did not understand
@@ -400,6 +405,7 @@ class LogPart:
         elif report.kind != "led-before" or self._may_have_led(report.group):
             if report.kind == "led-before":
                 self._has_led.add(report.group)
+                self._note_leader(report.group, report.peer or self.identity)
             if report.kind == "promoting" and self._win is not None:
                 self._win.value |= {"role": "LOOKING", "leader": None, "established": False}
                 self._promotion = self._state
@@ -417,6 +423,12 @@ class LogPart:
             if report.kind in REASON_KINDS:
                 key += (signature_of(report.line),)
             self._add_or_count(key, report.at, at, "symptom", known | {"line": report.line})
+
+    def _note_leader(self, group: str | None, leader: str | None) -> None:
+        """Counts a leader change if the part last named another leader of this group."""
+        if leader and self._leaders.setdefault(group, leader) != leader:
+            self._leaders[group] = leader
+            self.leader_changes += 1
 
     def _may_have_led(self, group: str | None) -> bool:
         """Returns True if a leadership from before the log began can still be discovered in the group."""
@@ -466,6 +478,7 @@ class LogPart:
         if msgspec.convert(value, State, str_keys=True).established and report.role != "LEADING":
             raise ValueError("only a leader is established")
         self._members(report.group)
+        self._note_leader(report.group, report.leader)
         if report.role == "LEADING" and report.established is not None:
             self._has_led.add(report.group)
         self._epoch = report.epoch or value.get("candidate_epoch") or value.get("current_epoch") or self._epoch

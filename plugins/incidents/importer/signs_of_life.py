@@ -33,6 +33,7 @@ LATE_NS = 10 * SECOND_NS
 
 _HAS_NO_LEADER = re.compile(
     r"\b(?:no|lost|without an?) (?:\w+ ){0,2}leader|leadership (?:was )?lost|(?<!not )\bstepp(?:ed|ing) down\b"
+    r"|leader is \(?none\b"
 )
 _HAS_LEADER = re.compile(
     r"\b(?:new|elected|became|following|promoted|is now|i am|we have) (?:\S+ ){0,3}leader\b(?! because i am not)"

@@ -98,11 +98,11 @@ def _main_caveat(view: IncidentView, verdict: Verdict) -> str:
     if not view.incident.is_complete:
         problems.append("The logs contain too many elections. Use --since to see the later ones.")
     problems += caveats(verdict)
+    problems += [f"{file.path}: {note}" for file in files if file.servers for note in file.notes]
     for clue in (total.first for total in view.incident.symptoms if total.first.kind == "unclear"):
         problems.append(
             f"Onethrone cannot interpret this line: {view.clock.second(clue.time)} {view.wording.clue(clue)}"
         )
-    problems += [f"{file.path}: {note}" for file in files if file.servers for note in file.notes]
     are_times_unsure = any(file.year == "assumed" for file in files) or any(clock.steps for clock in clocks)
     problems += [*view.assumptions, view.unlogged] if are_times_unsure else [view.unlogged, *view.assumptions]
     first, *rest = [*filter(None, problems)] or [""]
