@@ -271,6 +271,13 @@ def with_programs(name: str, *paths: str | Path, without: str = r"\0") -> Image:
     return Image(name, [*busybox().layers, installed(*paths, without=without)], busybox().config)
 
 
+def with_java(name: str, *paths: str | Path) -> Image:
+    """`busybox` with this machine's Java runtime, and more of its files."""
+    java = Path(_which("java")).resolve().parents[1]
+    unused = r"/(ct\.sym|src\.zip|classes_nocoops\.jsa|lib(awt|font|splash|jsound|lcms|javajpeg|jawt)\w*\.so)$"
+    return with_programs(name, _which("java"), java / "lib", java / "conf", *paths, without=unused)
+
+
 @functools.cache
 def etcd() -> Image:
     """Debian's etcd and etcdctl, laid out as in quay.io/coreos/etcd: a command, and no entrypoint."""
@@ -305,9 +312,7 @@ def zookeeper() -> Image:
 
     Its entrypoint starts as root, changes the owner of its folders, and becomes the user zookeeper (1000).
     """
-    java = Path(_which("java")).resolve().parents[1]
-    unused = r"/(ct\.sym|src\.zip|classes_nocoops\.jsa|lib(awt|font|splash|jsound|lcms|javajpeg|jawt)\w*\.so)$"
-    image = with_programs("zookeeper", _which("java"), java / "lib", java / "conf", *ZOOKEEPER_JARS, without=unused)
+    image = with_java("zookeeper", *ZOOKEEPER_JARS)
     settings = ["TICK_TIME=2000", "INIT_LIMIT=5", "SYNC_LIMIT=2", "4LW_COMMANDS_WHITELIST=srvr"]
     return image.derive(
         "zookeeper",

@@ -36,13 +36,8 @@ def main() -> None:
         "ports": [int(port) for port in re.findall(rf"\b{re.escape(name)}://[^,]*:(\d+)", config.get("listeners", ""))],
         "votes": "controller" in config["process.roles"],
         "voters": config.get("controller.quorum.voters", "").count("@"),
-        "no_clients": "Onethrone has no client for Kafka",
-        "notes": [
-            (
-                "the failover deadline for Kafka is derived from its documentation, and has not been tested against "
-                "a real Kafka cluster"
-            )
-        ],
+        "no_clients": "Onethrone writes only to Kafka clusters that it sets up itself",
+        "notes": ["only the controllers' election is checked; to test partition leaders, use --system kafka"],
     }
     print(json.dumps(answer))
 

@@ -190,7 +190,8 @@ def test_a_deadline_is_the_users_only_if_they_declared_it(
 
 
 def test_kraft_has_a_deadline_and_no_clients(compose: Path, tmp_path: Path) -> None:
-    path = system_file(compose, tmp_path, 'system = "kraft"\nassumed.settings.fetch_timeout_ms = 9000\n')
+    assumed = 'assumed = { settings.fetch_timeout_ms = 9000, no_clients = "not ours" }'
+    path = system_file(compose, tmp_path, f'system = "kraft"\n{assumed}\n')
     assert (checked(path)["convergence"], profile(path).clients) == (35, None)
     assert "kafka" in profile(path).plugins, "it has the allowances for that deadline"
     assert profile(path).settings["fetch_timeout_ms"] == 9000
