@@ -83,6 +83,8 @@ nav:
       - upstream/zookeeper-accepted-epoch.md
       - upstream/zookeeper-election-stall.md
       - upstream/zookeeper-swapped-peers.md
+      - upstream/kafka-clock-step.md
+      - upstream/kafka-stale-controller.md
       - upstream/etcd-stream-timeout.md
       - upstream/nats-duplicate-routes.md
       - upstream/ovsdb-full-disk.md

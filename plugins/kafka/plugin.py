@@ -22,11 +22,21 @@ def _history() -> tuple[HistoryExtension, ...]:
     return EXTENSIONS
 
 
+def _known_bugs() -> object:
+    from onethrone.plugins.kafka.known_bugs import BUGS
+
+    return BUGS
+
+
 PLUGIN = Plugin(
     name="kafka",
     summary="Tests Apache Kafka's partition leaders and controllers.",
     needs=("failover_settings", "maven", "pypi", "system_files"),
+    extends=("known_bugs",),
     systems=tuple(InstalledFile(name, folder / "system.toml") for name, folder in _FOLDERS.items()),
-    offers=tuple(Offer("system_files", name, partial(Path, folder)) for name, folder in _FOLDERS.items()),
+    offers=(
+        *(Offer("system_files", name, partial(Path, folder)) for name, folder in _FOLDERS.items()),
+        Offer("known_bugs", "kafka", _known_bugs),
+    ),
     history=(_history,),
 )

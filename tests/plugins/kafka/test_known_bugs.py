@@ -1,0 +1,105 @@
+"""A run is one of Kafka's known bugs only with that bug's whole signature.
+
+The histories in `recorded` come from real runs of the schedules in examples/kafka. Each case changes one fact.
+"""
+
+from __future__ import annotations
+
+import copy
+from functools import cache
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.transitions import ServerTransition
+from onethrone.plugins.kafka.known_bugs import BUGS
+from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
+from tests.plugins.known_bugs.test_finding_signatures import SECOND_NS, Change, fault, title_of, update, violations
+
+CLOCK, ISOLATED, LAST_REPLICA = "clock-steps-back", "isolate-controller", "last-replica"
+TITLES = dict(zip((CLOCK, ISOLATED, LAST_REPLICA), (bug.title for bug in BUGS), strict=True))
+
+
+@cache
+def recorded(name: str) -> SignatureEvidence:
+    history = Path(__file__).with_name("recorded") / f"{name}.jsonl.gz"
+    return SignatureEvidence(check(history), Timeline.of(read(history)))
+
+
+def title_after(name: str, change: Change) -> str | None:
+    run = copy.deepcopy(recorded(name))
+    change(run)
+    return title_of(run)
+
+
+def release(version: str) -> Change:
+    return lambda run: update(run.timeline, _stated_version=version)
+
+
+def reports(host: str, at_s: float, role: str) -> Change:
+    def change(run: SignatureEvidence) -> None:
+        state = msgspec.convert({"host": host, "time": round(at_s * 1e9), "op": 0, "role": role}, ServerTransition)
+        run.timeline.transitions[host].append(state)
+        run.timeline.transitions[host].sort(key=lambda one: one.time)
+
+    return change
+
+
+def clock(**parameters: object) -> Change:
+    return fault("clock", parameters=parameters)
+
+
+def short_step_and_wait(run: SignatureEvidence) -> None:
+    clock(change="jump", offset_ms=8000)(run)
+    violations("no-leader", until=43 * SECOND_NS)(run)
+
+
+SAME_CAUSE: list[tuple[str, str, Change]] = [
+    *((name, "as recorded", lambda _: None) for name in TITLES),
+    (CLOCK, "a fast clock was corrected", clock(change="skew", rate=15)),
+    (
+        CLOCK,
+        "the clock jumped back",
+        fault("clock", parameters={"change": "jump", "offset_ms": -65_000}, stopped=90 * SECOND_NS),
+    ),
+    (ISOLATED, "the followers were down", fault("f1", links={}, effects=[{"down": ["n1", "n3"]}])),
+    (LAST_REPLICA, "a follower was isolated", fault("one", effects=[], links={"n2": ["n1", "n3"]})),
+]
+
+OTHER_CAUSES: list[tuple[str, str, Change]] = [
+    (CLOCK, "the release has no pre-vote", release("3.9.1")),
+    (CLOCK, "the step was on the dead leader", fault("clock", effects=[{"clock": ["n3"]}])),
+    (CLOCK, "the clock had caught up before the deadline", short_step_and_wait),
+    (CLOCK, "the clock was only slow", clock(change="skew", rate=0.5)),
+    (CLOCK, "the outage went on long after the stall", violations("no-leader", until=120 * SECOND_NS)),
+    (CLOCK, "the follower got a new timer after the step", reports("n2", 18, "FOLLOWING")),
+    (CLOCK, "the follower's timer expired", reports("n2", 23, "LOOKING")),
+    (CLOCK, "the server was no follower", reports("n2", 10, "LOOKING")),
+    (CLOCK, "the others were a quorum", violations("no-leader", servers=["n1", "n2", "n3"])),
+    (ISOLATED, "the release has the fix", release("3.7.0")),
+    (ISOLATED, "the leader resigned late", reports("n2", 30, "LOOKING")),
+    (ISOLATED, "the leader still reached a follower", fault("f1", links={"n1": ["n2"], "n2": ["n1"]})),
+    (LAST_REPLICA, "the release has the fix", release("4.1.0")),
+    (LAST_REPLICA, "the leader was only killed", fault("f3", type="kill")),
+    (LAST_REPLICA, "another broker lost power", fault("f3", effects=[{"down": ["n1"]}])),
+    (LAST_REPLICA, "another broker led next", lambda run: update(run.timeline.leaderships[1], host="n1")),
+    (LAST_REPLICA, "one follower stayed healthy", fault("two", effects=[])),
+    (LAST_REPLICA, "the broker caught up before it led", reports("n3", 51, "FOLLOWING")),
+    (LAST_REPLICA, "later writes survived", violations("lost-write", spans=[(20 * SECOND_NS, 22 * SECOND_NS)])),
+    (LAST_REPLICA, "the writes came after it", violations("lost-write", spans=[(55 * SECOND_NS, 60 * SECOND_NS)])),
+    (LAST_REPLICA, "some replicas kept the writes", violations("lost-write", numbers={"diverged": 1})),
+]
+
+
+@pytest.mark.parametrize(("name", "change"), [pytest.param(name, how, id=why) for name, why, how in SAME_CAUSE])
+def test_a_run_with_the_signature_is_the_known_bug(name: str, change: Change) -> None:
+    assert title_after(name, change) == TITLES[name]
+
+
+@pytest.mark.parametrize(("name", "change"), [pytest.param(name, how, id=why) for name, why, how in OTHER_CAUSES])
+def test_the_same_failure_with_another_cause_is_not_known(name: str, change: Change) -> None:
+    assert title_after(name, change) is None
