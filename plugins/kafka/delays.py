@@ -44,6 +44,7 @@ class KafkaSettings(msgspec.Struct, frozen=True):
     acks: str = ""
     replica_lag_time_max_ms: _Milliseconds = 0
     replica_socket_timeout_ms: _Milliseconds = 0
+    controller_socket_timeout_ms: _Milliseconds = 0
     request_timeout_ms: _Milliseconds = 0
     socket_connection_setup_timeout_max_ms: _Milliseconds = 30_000
     """Kafka's default, because the history of a Compose file has only the settings that its servers state."""
@@ -119,7 +120,10 @@ def _dead_connections(table: Table, view: View) -> Intervals:
     """Returns the times at which a server may still be waiting on a connection that will never answer."""
     settings, controllers = _settings(table), set(table.run.coordinators)
     timeout_ms = max(
-        settings.replica_socket_timeout_ms, settings.request_timeout_ms, settings.socket_connection_setup_timeout_max_ms
+        settings.replica_socket_timeout_ms,
+        settings.controller_socket_timeout_ms,
+        settings.request_timeout_ms,
+        settings.socket_connection_setup_timeout_max_ms,
     )
     waits_from = []
     for fact, (since, until) in _silences(table, view):
@@ -161,8 +165,8 @@ EXTENSIONS = (
         effect="subtracts",
         label="for Kafka to give up on a dead connection",
         when="In Kafka, a partition or a host crash has just ended, or a broker's controller has just gone silent. "
-        "This lasts for the longest of `replica.socket.timeout.ms`, the request timeout and "
-        "`socket.connection.setup.timeout.max.ms`.",
+        "This lasts for the longest of `replica.socket.timeout.ms`, `controller.socket.timeout.ms`, the request "
+        "timeout and `socket.connection.setup.timeout.max.ms`.",
         allowance=lambda table, _: _dead_connections(table, "sure"),
         uncertainty=lambda table, _: _dead_connections(table, "may"),
     ),

@@ -116,7 +116,7 @@ def _record(value: int) -> bytes:
     return PREFIX + b"%d;" % value
 
 
-class Partition:
+class PartitionClient:
     """Stores each value as one record. `acks` is the producer's setting. The methods raise KafkaError."""
 
     def __init__(self, acks: str) -> None:
@@ -230,7 +230,7 @@ def main(command: str, argument: str) -> None:
     if command == "poll":
         poll(int(argument))
     elif command == "serve":
-        partition = Partition(argument)
+        partition = PartitionClient(argument)
         serve(partition.write, partition.has, partition.read_all)
     else:
         try:
