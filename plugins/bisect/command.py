@@ -343,11 +343,14 @@ def _unsafe_values(bisection: Bisection) -> list[trust.UnsafeValue]:
 
 def _create_folder(plan: Plan, bisection: Bisection, results: Path) -> folders.RunFolder:
     """Creates the folder of a new bisection under `results`, with its plan and schedule. Raises UsageError."""
+    from onethrone.harness.runs.scheduling.run_schedule import load_schedule
     from onethrone.plugins.bisect.runner import SCHEDULE
 
+    schedule, _ = load_schedule(plan)  # a hand-written schedule is TOML, so it cannot simply be copied
+    assert schedule is not None
     run_folder = folders.create(results.resolve(), NAME)
     try:
-        (run_folder.path / SCHEDULE).write_bytes(Path(plan.nemesis.schedule).read_bytes())
+        schedule.save(run_folder.path / SCHEDULE)
         _save_plan(plan, bisection, run_folder.path)
     except OSError as error:
         run_folder.discard()

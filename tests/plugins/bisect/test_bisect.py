@@ -16,6 +16,7 @@ from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import create
 from onethrone.harness.runs.outcome import RunOutcome
+from onethrone.harness.runs.scheduling.run_schedule import load_schedule
 from onethrone.harness.runs.series.odds import miss_probability
 from onethrone.harness.runs.series.record import Outcome, outcome_of
 from onethrone.harness.util.terminal.progress import Progress
@@ -261,6 +262,22 @@ def test_an_install_command_that_fails_is_reported_in_one_sentence(
     assert where == f"onethrone: partial results are in {(failed / 'results/bisect/latest').resolve()}"
     assert not (failed / "results/latest").is_symlink(), "a bisection is not a run"
     assert says in line
+
+
+@pytest.mark.slow
+def test_a_hand_written_schedule_can_be_bisected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def execute(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
+        schedule, _left_out = load_schedule(plan)
+        assert schedule is not None
+        assert [fault.type for fault in schedule.faults] == ["kill"]
+        history = VIOLATED if plan.system_settings.tick_ms < 200 else HELD  # type: ignore[union-attr]
+        return RunOutcome(check(history), create(results, plan.name))
+
+    run_in_this_process(monkeypatch, execute)
+    monkeypatch.chdir(tmp_path)
+    Path("kill.toml").write_text('fault = [{ type = "kill", targets = "leader", for = "2s" }]')
+    options = "--system onethrone --hosts lab:3 --guarantee durability --versions 1,2 --runs 1"
+    assert onethrone("kill.toml", *options.split(), "--install", "echo tick_ms={version}00") == 0
 
 
 def test_no_change_claims_nothing_about_releases_that_were_not_tried() -> None:
