@@ -222,6 +222,7 @@ PLUGIN = Plugin(
             scenarios=(
                 "lost-reply",
                 "restarted-proxy",
+                "killed-application",
                 "killed-primary",
                 "long-outage",
                 "switchover",

@@ -31,6 +31,7 @@ from onethrone.checker.violations import client_writes
 from onethrone.plugins.applications.checker import delivery
 from onethrone.plugins.applications.checker.observations import series
 from onethrone.plugins.applications.checker.recovery_rules import ROLE_LAG_NS
+from onethrone.plugins.applications.checker.run_part import applications_of
 from onethrone.plugins.applications.checker.switchovers import switchovers
 
 APPLICATION: Final = "application"
@@ -124,7 +125,10 @@ def longest_retry_ns(table: Table, name: str) -> int:
 @derived
 def _wipes(table: Table, name: str) -> Intervals:
     """Returns when our own faults may have destroyed the contents of a queue, a cache or a server's disk."""
-    killed = table.when("down", "unknown", of=delivery.holders(table, name))
+    entry, holders = applications_of(table.run)[name], delivery.holders(table, name)
+    if entry.restarts:  # it is meant to survive a crash, so its own is no excuse
+        holders -= {entry.host}
+    killed = table.when("down", "unknown", of=holders)
     # What an application acknowledges while its queue is down was never in that queue.
     instants = Intervals((since, since + SAME_TIME_NS) for since, _ in killed.may)
     return instants | (killed.may - killed.sure) | table.when("data").may

@@ -53,6 +53,8 @@ class ApplicationEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     behind_service: bool = False
     """Whether it runs in the user's own pods, behind a Kubernetes Service. `host` then only sends the requests, and
     says nothing about which servers the application can reach."""
+    restarts: bool = False
+    """Whether its `command` has a restart policy. It must then keep its acknowledged writes when it is killed."""
 
     def __post_init__(self) -> None:
         """Checks `rules_out`, and updates the spelling of older histories."""

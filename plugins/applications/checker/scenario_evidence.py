@@ -15,13 +15,17 @@ def _lost_reply(occurrence: Occurrence) -> bool:
     return any(fact.kind == "degraded" and fact.host in hosts for fault in occurrence.faults for fact in fault.effects)
 
 
+def _restarted(occurrence: Occurrence) -> set[str]:
+    """Returns the hosts that a fault took down, and started again."""
+    return {fact.host for fault in occurrence.faults if fault.stopped for fact in fault.effects if fact.kind == "down"}
+
+
 def _proxy_restart(occurrence: Occurrence) -> bool:
-    """Returns True if a fault took a proxy down, and started it again."""
-    return any(
-        fault.stopped and fact.kind == "down" and fact.host in proxies_of(occurrence.table.run)
-        for fault in occurrence.faults
-        for fact in fault.effects
-    )
+    return not _restarted(occurrence).isdisjoint(proxies_of(occurrence.table.run))
+
+
+def _application_restart(occurrence: Occurrence) -> bool:
+    return not _restarted(occurrence).isdisjoint(application_services(occurrence.table.run))
 
 
 def _old_primary_back(occurrence: Occurrence) -> bool:
@@ -90,6 +94,7 @@ def _changed_address(occurrence: Occurrence) -> bool:
 EVIDENCE_CHECKS = {
     "lost-reply": EvidenceCheck(_lost_reply, "no reply to the application was lost"),
     "proxy-restart": EvidenceCheck(_proxy_restart, "no proxy was restarted"),
+    "application-restart": EvidenceCheck(_application_restart, "the application was not killed and restarted"),
     "old-primary-back": EvidenceCheck(_old_primary_back, "the old leader did not come back as a follower"),
     "silent-primary": EvidenceCheck(
         _silent_primary, "no other server took over while the leader was silent toward the application"

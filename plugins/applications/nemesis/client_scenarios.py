@@ -17,6 +17,7 @@ from onethrone.nemesis.scenario import ScenarioSign, scenario, scenarios_in
 from onethrone.nemesis.scenarios import BRIEF, PARTITION_SETUP_S, SILENT_PARTITION, STEP_DOWN, Sign, hand_over
 from onethrone.nemesis.script import (
     CRASH,
+    DELAY,
     PARTITION,
     Among,
     Context,
@@ -36,7 +37,9 @@ LOST_REPLIES_S = 20.0
 """How long replies are lost. That is enough to hit a commit of one client that pauses 0.5 s after each error."""
 WORKERS_FIRST_S = 10.0
 """How long only the workers lose replies. An API that loses replies too may stop giving them jobs."""
-PROXY_DOWN_S = 3.0
+PROXY_DOWN_S = APPLICATION_DOWN_S = 3.0
+SLOW_MS, SLOW_S = 500, 5.0
+"""The delay of an application's packets before it is killed, and how long that delay lasts."""
 LONG_OUTAGE_S = 40.0
 """Longer than ten retries with the usual backoff, and than a timeout of 30 s for a connection from a pool."""
 HELLO_S = 5.0
@@ -53,6 +56,7 @@ class ApplicationRoute(NamedTuple):
         first_member: The member that comes first in a seed list.
         behind_service: Whether an application runs in the user's own pods, which no partition separates from a member.
         producers: If the application may have workers, the hosts that get our requests.
+        restarting: The hosts of the applications that have a restart policy.
     """
 
     has_own_host: bool = True
@@ -61,6 +65,7 @@ class ApplicationRoute(NamedTuple):
     first_member: str = "n1"
     behind_service: bool = False
     producers: tuple[str, ...] = ()
+    restarting: tuple[str, ...] = ()
 
 
 class ClientSign(ScenarioSign):
@@ -68,6 +73,7 @@ class ClientSign(ScenarioSign):
 
     LOST_REPLY = "a reply to the application was lost, and its connection was reset"
     PROXY_RESTART = "a proxy went down and was restarted"
+    APPLICATION_RESTART = "the application was killed and restarted"
     OLD_PRIMARY_BACK = "a leader that had been replaced came back as a follower"
     SILENT_PRIMARY = "another server took over while the application's packets to the leader were dropped"
     SWITCHOVER = "a leader was asked to step down, and another server took over"
@@ -104,6 +110,19 @@ def restarted_proxy(script: ScenarioScript) -> None:
         raise Impossible(needs="a proxy, such as HAProxy or PgBouncer")
     script.start(("kill", "stop"), PROXIES)
     script.sleep(seconds=PROXY_DOWN_S)
+
+
+@_client_scenario(ClientSign.APPLICATION_RESTART)
+def killed_application(script: ScenarioScript) -> None:
+    """An application that has a `restart` policy is killed while it waits for the cluster, and restarts 3 s later."""
+    # Any other program may not be meant to start twice. It may, for example, begin by emptying its table.
+    if not (targets := ", ".join(map(name_of, _route(script).restarting))):
+        raise Impossible(needs="an application with a `command` and a `restart` policy")
+    # On a fast network, the kill would nearly always find the application idle, between two jobs.
+    script.maybe(DELAY, targets, "split", delay_ms=SLOW_MS)
+    script.sleep(seconds=SLOW_S)
+    script.start(("kill",), targets)
+    script.sleep(seconds=APPLICATION_DOWN_S)
 
 
 @_client_scenario(Sign.FAILOVER, ClientSign.OLD_PRIMARY_BACK)
@@ -225,6 +244,7 @@ CLIENT_SCENARIOS = scenarios_in(globals())
 CLIENT_BASIC = (
     lost_reply,
     restarted_proxy,
+    killed_application,
     killed_primary,
     long_outage,
     switchover,

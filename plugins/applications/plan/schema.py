@@ -170,6 +170,7 @@ class ApplicationPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, o
             max_lost_writes=self.max_lost_writes,
             max_delay_s=self.max_delay_s,
             behind_service=host == CLIENT_HOST,
+            restarts=self.restart != "no",
         )
         fields: dict[str, Any] = msgspec.to_builtins(entry)
         return fields

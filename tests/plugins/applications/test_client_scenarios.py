@@ -20,10 +20,11 @@ from onethrone.plugins.applications.nemesis.client_scenarios import (
 )
 from tests.support.generated_schedules import check_chosen_scenario
 
-VOTERS = with_application(Context(3, default_fault_types(), SUPPORTING + AGAINST_CLIENTS), ApplicationRoute())
+ROUTE = ApplicationRoute(restarting=("api",))
+VOTERS = with_application(Context(3, default_fault_types(), SUPPORTING + AGAINST_CLIENTS), ROUTE)
 PATRONI = VOTERS._replace(primary=Primary(3, agent="patroni"), detect_s=26.0)
-BEHIND_PROXY = with_application(PATRONI, ApplicationRoute(proxies=("lb",)))
-SENTINEL = with_application(VOTERS._replace(primary=Primary(3)), ApplicationRoute(sentinels=("s1", "s2", "s3")))
+BEHIND_PROXY = with_application(PATRONI, ROUTE._replace(proxies=("lb",)))
+SENTINEL = with_application(VOTERS._replace(primary=Primary(3)), ROUTE._replace(sentinels=("s1", "s2", "s3")))
 CLIENT_SCENARIOS = [scenario.name for scenario in CLIENT_BASIC]
 VIEW = ClusterView(("n1", "n2"), leader="n1", services=("api", "lb", "logs"), clients=("api",), proxies=("lb",))
 
@@ -101,8 +102,19 @@ def test_a_fault_on_an_application_that_does_not_exist_hits_nothing(fault_type: 
 
 @pytest.mark.parametrize("name", CLIENT_SCENARIOS)
 def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
-    route = ApplicationRoute(proxies=("lb",) if name == "restarted-proxy" else ())
+    route = ROUTE._replace(proxies=("lb",) if name == "restarted-proxy" else ())
     check_chosen_scenario(name, with_application(VOTERS._replace(servers=5), route))
+
+
+def test_only_an_application_with_a_restart_policy_is_killed_and_only_while_its_network_is_slow() -> None:
+    delay, kill = (
+        fault for fault in default_schedule(VOTERS).faults if fault.scenario.startswith("killed-application")
+    )
+    view = ClusterView(("n1", "n2"), services=("api", "other"), clients=("api", "other"))
+    assert (delay.type, resolve(delay, view, 1).grudge["n1"]) == ("delay", ["api"])
+    assert (kill.type, resolve(kill, view, 1).hosts) == ("kill", ("api",))
+    assert delay.at_s < kill.at_s < delay.at_s + (delay.for_s or 0)
+    assert "killed-application" not in names(default_schedule(with_application(VOTERS, ApplicationRoute())))
 
 
 def test_workers_lose_replies_while_the_api_still_gives_them_jobs() -> None:

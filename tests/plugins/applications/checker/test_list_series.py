@@ -93,6 +93,18 @@ def test_a_write_may_have_been_in_a_queue_that_we_killed(killed_s: int, expected
     assert outcome(builder, tmp_path) == [expected]
 
 
+@pytest.mark.parametrize(
+    ("killed", "restarts", "expected"),
+    [("api", True, OWN_LOSS), ("api", False, UNKNOWN_LOSS), ("queue", True, UNKNOWN_LOSS)],
+)
+def test_an_application_with_a_restart_policy_must_survive_its_own_crash(
+    killed: str, restarts: bool, expected: str, tmp_path: Path
+) -> None:
+    builder = polled(without([10]), restarts=restarts)
+    builder.kill(killed, 11, 12)
+    assert outcome(builder, tmp_path) == [expected]
+
+
 @pytest.mark.parametrize("isolated", ["worker", "n1"])
 def test_writes_are_not_due_while_a_worker_or_a_readable_replica_is_cut_off(isolated: str, tmp_path: Path) -> None:
     builder = polled(CASES["worker hung"][0])

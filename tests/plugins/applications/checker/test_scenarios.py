@@ -22,6 +22,10 @@ def proxy_restart(builder: HistoryBuilder, hits: bool) -> None:
     builder.fault("f1", "kill", [{"down": ["lb" if hits else "api"]}], 5, 9, scenario="it.1")
 
 
+def application_restart(builder: HistoryBuilder, hits: bool) -> None:
+    builder.fault("f1", "kill", [{"down": ["api" if hits else "lb"]}], 5, 9, scenario="it.1")
+
+
 def old_primary_back(builder: PrimaryHistoryBuilder, hits: bool) -> None:
     kill(builder, "n1", 5, 9)
     builder.promote("n2", 7)
