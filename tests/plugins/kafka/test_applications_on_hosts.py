@@ -10,8 +10,7 @@ import pytest
 
 from onethrone.checker.verdict import Verdict
 from onethrone.plugins.applications.checker.verdict_part import summaries_of
-from tests.plugins.catalog.test_catalog_on_hosts import run_and_check
-from tests.support.lab_runs import uncertain_reasons
+from tests.support.lab_runs import run_and_check, uncertain_reasons
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.kafka, pytest.mark.timeout(1300)]
