@@ -7,7 +7,8 @@ have it in memory. So the write may be lost only if at least that many servers l
     n1 and n2 lose power                 lost      |--- cut ---|      kept      a warning that names `sync_setting`
     only n1 loses power                  lost      |--- cut ---|      kept      a failure: another server had them
 
-Only the power cuts between the lost writes and the next write that was kept count. Later ones cannot be the cause.
+Only the power cuts between the last lost write and the next write that was kept count. A server that lost power earlier
+was not among those that had the write, and later power cuts cannot be the cause.
 A server that has caught up since its power cut has the writes again, so that power cut no longer counts either.
 """
 
@@ -47,9 +48,10 @@ def explain(table: Table, finding: ViolationRecord, windows: Sequence[Sequence[W
 
 def _lost_power(table: Table, window: Sequence[Write]) -> list[str]:
     """Returns the most servers that lacked these lost writes at one time, because they had lost power."""
-    since, last_sent = window[0].request.time, window[-1].request.time
+    since, last_answered = window[-1].request.time, window[-1].answer.time
+    # A write is stored at some time between its request and its answer, so concurrent writes have no known order.
     kept = client_writes.account(table).with_fate("found")
-    until = min((write.request.time for write in kept if write.request.time > last_sent), default=FOREVER)
+    until = min((write.answer.time for write in kept if write.request.time > last_answered), default=FOREVER)
     lacking = sweep({host: _until_caught_up(table, host, since, until) for host in table.run.voters}, sorted)
     latest_first = reversed([hosts for _, _, hosts in lacking])
     return max(latest_first, key=len)
@@ -60,4 +62,4 @@ def _until_caught_up(table: Table, host: str, since: int, until: int) -> Interva
     follows = table.when("follows", of=host).recorded - table.when("assumed", of=host).recorded
     steady = Intervals((start, end) for start, end in follows if end - start > POLL_NS)
     cuts = without_power(table, host).overlapping(since, until)
-    return Intervals((start, steady.first_from(end)) for start, end in cuts)
+    return Intervals((start, steady.first_from(end)) for start, end in cuts if start >= since)

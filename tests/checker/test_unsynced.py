@@ -59,13 +59,18 @@ def test_any_other_loss_fails(crashes: dict[str, str], options: dict[str, Any], 
     assert [violation.code for violation in loss(tmp_path, crashes, **options).violations] == ["lost-write"]
 
 
+def cluster() -> PrimaryHistoryBuilder:
+    return PrimaryHistoryBuilder(
+        3, {"unjudged": ["unique-leader", "epochs", "evidence"], "bounds": DEADLINES}, **SETTINGS
+    )
+
+
 @pytest.mark.parametrize(("has_caught_up", "outcome"), [(True, "failed"), (False, "warnings")])
 def test_an_earlier_power_cut_counts_until_its_server_has_caught_up(
     has_caught_up: bool, outcome: str, tmp_path: Path
 ) -> None:
-    run = {"unjudged": ["unique-leader", "epochs", "evidence"], "bounds": DEADLINES}
-    builder = PrimaryHistoryBuilder(3, run, **SETTINGS)
-    builder.writes("n1", 1, 1, 10)
+    builder = cluster()
+    builder.writes("n1", 1, 1, 3)
     crash(builder, "n2", "power-cut", 3)
     if has_caught_up:
         builder.streams("n2", "n1", 6)
@@ -73,3 +78,36 @@ def test_an_earlier_power_cut_counts_until_its_server_has_caught_up(
     builder.promote("n1", 13, "n2", "n3")
     builder.writes("n1", 10, 14, 62)
     assert builder.finish(n1=[[10, 57]]).check(tmp_path).outcome == outcome
+
+
+@pytest.mark.parametrize("first_lost", [1, 4])
+def test_a_server_that_lost_power_before_a_write_never_had_it(first_lost: int, tmp_path: Path) -> None:
+    builder = cluster()
+    builder.writes("n1", 1, 1, 10)  # from 3 s on, the second copy can only be on n3
+    crash(builder, "n2", "power-cut", 3)
+    crash(builder, "n1", "power-cut", 10)
+    builder.promote("n1", 13, "n2", "n3")
+    builder.writes("n1", 10, 14, 62)
+    kept = [[1, first_lost - 1]] if first_lost > 1 else []
+    assert builder.finish(n1=[*kept, [10, 57]]).check(tmp_path).outcome == "failed"
+
+
+@pytest.mark.parametrize(
+    ("sent", "answered"),
+    [
+        pytest.param(9.255, 9.258, id="it overtook the lost write"),
+        pytest.param(9.5, 13.5, id="it waited for the next primary"),
+    ],
+)
+def test_a_kept_write_that_may_have_been_stored_at_another_time_proves_nothing(
+    sent: float, answered: float, tmp_path: Path
+) -> None:
+    builder = cluster()
+    builder.writes("n1", 1, 1, 10)
+    builder.add(7, "invoke", "create", 100, at=sent, server="n1")
+    builder.add(7, "ok", "create", 100, at=answered, server="n1")
+    for host in ("n1", "n2"):
+        crash(builder, host, "power-cut", 10)
+    builder.promote("n1", 13, "n2", "n3")
+    builder.writes("n1", 10, 14, 62)
+    assert builder.finish(n1=[[1, 8], [10, 57], [100, 100]]).check(tmp_path).outcome == "warnings"
