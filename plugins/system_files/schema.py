@@ -421,12 +421,17 @@ def _threshold_problems(system: SystemFile) -> Iterator[Problem]:
 
 
 def _own_name_problems(system: SystemFile) -> Iterator[Problem]:
-    """Yields a problem for each entry of `[own_names]` that does not refer to a suitable setting."""
+    """Yields a problem for each entry of `[own_names]` that has no suitable setting, or that a line bypasses."""
     for name, setting in system.own_names.items():
         if setting not in system.settings:
             yield Problem("own_names", name, f"{setting!r} is not defined in [settings]")
         elif name == OTHER_KEYS and not isinstance(system.settings[setting], str):
             yield Problem("own_names", name, f"the setting {setting} must be a string, because it gets lines of text")
+    # Such a line would reach the servers without changing the deadlines and guarantees, or would be ignored.
+    lines = system.own_names.get(OTHER_KEYS, "")
+    for key in re.findall(r"(?m)^\s*([^\s=:]+)", str(system.settings.get(lines, ""))):
+        if key in system.own_names:
+            yield Problem("settings", lines, f"has a line for {key}; give it on its own, as in --set {key}=VALUE")
 
 
 def null_characters(tables: Mapping[str, msgspec.Struct | None]) -> Iterator[Problem]:

@@ -82,3 +82,10 @@ def test_a_formula_can_subtract(thing: Path) -> None:
 def test_a_file_can_name_a_plugin_that_has_rules_for_it(thing: Path) -> None:
     thing.write_text('plugins = ["failover_settings"]\n' + THING)
     assert "failover_settings" in plugins_of(Plan(system=str(thing), hosts=HostsPlan(names=("n1",))))
+
+
+@pytest.mark.parametrize("line", ["sync.replicas=1", "  sync.replicas = 1", "sync.replicas:1", "sync.replicas 1"])
+def test_a_line_cannot_bypass_the_setting_that_has_its_name(line: str, thing: Path) -> None:
+    assert read(thing, {"config": "# sync.replicas=1\nlog.sync.replicas=1\nsync.replicas.max=1"})
+    with pytest.raises(UsageError, match=r"config: has a line for sync\.replicas"):
+        read(thing, {"config": f"log.zip=true\n{line}"})
