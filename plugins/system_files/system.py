@@ -110,6 +110,8 @@ def load_class(path: Path) -> type[System]:
                 raise
             if assumed:
                 configured = msgspec.structs.replace(configured, assumed=assumed, ports=assumed.ports)
+            else:
+                _require_enough_servers(configured, ensemble)
             super().__init__(configured, ensemble, attached=hasattr(settings, "ASSUMED"))
             self._poller_has_clients = getattr(settings, "GETS_CLIENTS", False)
 
@@ -141,6 +143,17 @@ def load_class(path: Path) -> type[System]:
             return oldest_releases.supported(type(self), releases_of(program)) if program else ()
 
     return WithReleases if programs.versioned_program(document, path, file.settings) else FromFile
+
+
+def _require_enough_servers(file: SystemFile, ensemble: Ensemble) -> None:
+    """Raises UsageError if a write needs more replicas than exist. The checker would then never expect a write."""
+    replication = file.replication
+    if replication and 0 < len(ensemble.nodes) <= replication.replicas_required:
+        raise UsageError(
+            f"{replication.replicas_name} makes each write wait for {replication.replicas_required + 1} servers, "
+            f"but the cluster has only {len(ensemble.nodes)}",
+            remedy="Lower that setting, or use more hosts.",
+        )
 
 
 def settings_class(

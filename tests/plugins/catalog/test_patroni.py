@@ -215,3 +215,9 @@ def test_each_change_of_the_synchronous_standbys_is_recorded() -> None:
         ("replicas", ["n2"]),
         ("replicas", ["n1", "n2"]),
     ]
+
+
+def test_a_write_cannot_wait_for_more_replicas_than_exist() -> None:
+    settings = registry.load("patroni").Settings(synchronous_mode="strict")
+    with pytest.raises(UsageError, match="wait for 2 servers, but the cluster has only 1"):
+        registry.create("patroni", settings, Ensemble({"n1": Node("n1", 1)}))
