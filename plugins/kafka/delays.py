@@ -25,7 +25,7 @@ from onethrone.checker.deadlines.majority import MajorityGap
 from onethrone.checker.deadlines.writes import WriteGap
 from onethrone.checker.facts.conditions import Conditions, PrimaryConditions, conditions
 from onethrone.checker.facts.fact import ON_LINKS, Fact, View
-from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, Span, sweep, union
+from onethrone.checker.facts.intervals import ALWAYS, FOREVER, NEVER, Intervals, Span, sweep, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.extensions import RunKeys
 from onethrone.checker.model.schema import RunPart
@@ -65,6 +65,14 @@ def _link(table: Table, one: str, other: str, view: View, *kinds: str) -> Interv
     return union(extent.seen(view) for fact, extent in table.rows(*kinds) if {fact.host, fact.peer} == {one, other})
 
 
+def _in_use(table: Table, one: str, other: str) -> Intervals:
+    """Returns when two servers may need the link between them. Brokers do so only while one of them leads."""
+    ends = frozenset([one, other])
+    if table.run.replication and ends.issubset(table.run.voters):
+        return table.when("leads", of=ends).may
+    return ALWAYS
+
+
 @derived
 def _without_heartbeats(table: Table, broker: str) -> Intervals:
     """Returns when a broker certainly reaches no controller. Its session then expires, which needs no allowance."""
@@ -78,7 +86,7 @@ def _lagging(table: Table, view: View) -> Intervals:
     brokers = table.run.voters
     isolated = {broker: _without_heartbeats(table, broker) for broker in brokers}
     links = (
-        _link(table, one, other, view, *ON_LINKS) - isolated[one] - isolated[other]
+        (_link(table, one, other, view, *ON_LINKS) & _in_use(table, one, other)) - isolated[one] - isolated[other]
         for one, other in combinations(brokers, 2)
     )
     return union(links) | table.when("disk", "cpu", "name", of=frozenset(brokers)).seen(view)
@@ -119,23 +127,26 @@ def _silences(table: Table, view: View) -> Iterator[tuple[Fact, Span]]:
 def _dead_connections(table: Table, view: View) -> Intervals:
     """Returns the times at which a server may still be waiting on a connection that will never answer."""
     settings, controllers = _settings(table), set(table.run.coordinators)
-    timeout_ms = max(
+    timeout_ns = 10**6 * max(
         settings.replica_socket_timeout_ms,
         settings.controller_socket_timeout_ms,
         settings.request_timeout_ms,
         settings.socket_connection_setup_timeout_max_ms,
     )
-    waits_from = []
+    waits = []
     for fact, (since, until) in _silences(table, view):
-        if fact.kind != "paused" and until < FOREVER:  # a server that resumes answers its requests at once
-            waits_from.append(until)
+        if fact.peer and not _in_use(table, fact.host, fact.peer).overlapping(since, until + timeout_ns):
+            continue
+        is_paused = fact.kind == "paused"  # a server that resumes answers its requests at once
+        if not is_paused and until < FOREVER:
+            waits.append((until, until + timeout_ns))
         # A broker keeps waiting for a silent controller although that has a successor. But if the broker itself is
         # isolated, nobody needs its requests.
         ends = {fact.host, fact.peer or fact.host}
         is_isolated = any(_without_heartbeats(table, broker).overlapping(since, until) for broker in ends - controllers)
         if ends & controllers and not is_isolated:
-            waits_from.append(since)
-    return Intervals((time, time + timeout_ms * 10**6) for time in waits_from)
+            waits.append((since, min(since + timeout_ns, until if is_paused else FOREVER)))
+    return Intervals(waits)
 
 
 EXTENSIONS = (
@@ -166,7 +177,8 @@ EXTENSIONS = (
         label="for Kafka to give up on a dead connection",
         when="In Kafka, a partition or a host crash has just ended, or a broker's controller has just gone silent. "
         "This lasts for the longest of `replica.socket.timeout.ms`, `controller.socket.timeout.ms`, the request "
-        "timeout and `socket.connection.setup.timeout.max.ms`.",
+        "timeout and `socket.connection.setup.timeout.max.ms`. It ends when a paused controller resumes. Links "
+        "between two following brokers do not count.",
         allowance=lambda table, _: _dead_connections(table, "sure"),
         uncertainty=lambda table, _: _dead_connections(table, "may"),
     ),

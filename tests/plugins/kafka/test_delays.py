@@ -36,6 +36,7 @@ def codes_after_stall(builder: PrimaryHistoryBuilder, folder: Path, since: int, 
         pytest.param(("n1", "n3"), LAG, 45, [], id="the follower still sends heartbeats"),
         pytest.param(("n1", "n3"), LAG, 55, ["not-serving"], id="longer than the setting allows"),
         pytest.param((f"n1 n2 {CONTROLLERS}", "n3"), LAG, 45, ["not-serving"], id="its session expires instead"),
+        pytest.param(("n2", "n3"), LAG, 45, ["not-serving"], id="followers do not fetch from each other"),
         pytest.param(("n1", "n3"), LAG | {"acks": "1"}, 45, ["not-serving"], id="writes do not wait for it"),
     ],
 )
@@ -64,8 +65,9 @@ def test_only_a_quorum_of_controllers_can_remove_a_follower(down: str, codes: li
     [
         ("partition", partition("n1", "n3"), 40, []),
         ("partition", partition("n1", "n3"), 50, ["not-serving"]),
+        ("partition", partition("n2", "n3"), 40, ["not-serving"]),
         ("pause", [{"paused": ["n3"]}], 40, ["not-serving"]),
-        ("pause", [{"paused": ["d1"]}], 40, []),
+        ("pause", [{"paused": ["d1"]}], 40, ["not-serving"]),
         ("host-kill", [{"down": ["d1"]}], 40, []),
         ("kill", [{"down": ["d1"]}], 40, ["not-serving"]),
     ],
@@ -76,6 +78,12 @@ def test_a_dead_connection_may_outlast_a_silent_fault(
     builder = cluster(**TIMEOUT)
     builder.fault("f1", fault_type, effects, 12, 15)
     assert codes_after_stall(builder, tmp_path, 12, until) == codes
+
+
+def test_a_broker_may_wait_for_a_controller_while_that_is_paused(tmp_path: Path) -> None:
+    builder = cluster(**TIMEOUT)
+    builder.fault("f1", "pause", [{"paused": ["d1"]}], 12, 60)
+    assert codes_after_stall(builder, tmp_path, 12, 40) == []
 
 
 def test_an_isolated_leader_has_the_plain_deadline(tmp_path: Path) -> None:
