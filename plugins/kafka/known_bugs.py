@@ -82,6 +82,13 @@ def _leads_again_as_last_replica(cut: InjectedFault, host: str, written: int, ru
     return all(any(_is_stopped_by(one, other) or separates(one, host, other) for one in faults) for other in others)
 
 
+def _without_power(written: int, cut: InjectedFault, run: SignatureEvidence) -> set[str]:
+    """Returns the hosts that lost power after a write, and before this power cut ended."""
+    cuts = (one for one in run.faults if one.type == "power-cut")
+    since, until = written - SLACK_NS, run.timeline.until(cut)
+    return {host for one in cuts if since <= one.took_effect <= until for host in one.takes_down}
+
+
 def _was_lost_by_last_replica(written: int, violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if the lost writes up to this time were at the end of the last replica's log when it lost power."""
     later_losses = [since for since, _ in violation.spans if since > written]
@@ -91,6 +98,9 @@ def _was_lost_by_last_replica(written: int, violation: ViolationRecord, run: Sig
         # A power cut takes only the end of a log. If a later write has survived, something else lost these.
         if run.timeline.has_acknowledged_between(written + 1, min([cut.took_effect, *later_losses])):
             continue
+        # The bug deletes writes that another replica still had. If all lost power, every release loses them.
+        if _without_power(written, cut, run) >= set(run.timeline.voters):
+            continue
         if any(_leads_again_as_last_replica(cut, host, written, run) for host in cut.takes_down):
             return True
     return False
@@ -99,6 +109,9 @@ def _was_lost_by_last_replica(written: int, violation: ViolationRecord, run: Sig
 def last_replica_truncates_the_others(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if every lost write was one that the last in-sync replica lost in a power cut before it led."""
     if violation.code != "lost-write" or violation.numbers.get("diverged") or not violation.spans:
+        return False
+    replication = run.timeline.run.replication if run.timeline.run else None
+    if replication is None or not replication.sync_setting:  # a broker that syncs each write must keep it
         return False
     return all(_was_lost_by_last_replica(until, violation, run) for _, until in violation.spans)
 

@@ -58,6 +58,17 @@ def short_step_and_wait(run: SignatureEvidence) -> None:
     violations("no-leader", until=43 * SECOND_NS)(run)
 
 
+def all_lose_power(run: SignatureEvidence) -> None:
+    fault("f3", effects=[{"down": ["n1", "n2", "n3"]}])(run)
+
+
+def syncs_each_write(run: SignatureEvidence) -> None:
+    assert run.timeline.run is not None
+    assert run.timeline.run.replication is not None
+    replication = msgspec.structs.replace(run.timeline.run.replication, sync_setting="")
+    update(run.timeline, run=msgspec.structs.replace(run.timeline.run, replication=replication))
+
+
 SAME_CAUSE: list[tuple[str, str, Change]] = [
     *((name, "as recorded", lambda _: None) for name in TITLES),
     (CLOCK, "a fast clock was corrected", clock(change="skew", rate=15)),
@@ -91,6 +102,8 @@ OTHER_CAUSES: list[tuple[str, str, Change]] = [
     (LAST_REPLICA, "the broker caught up before it led", reports("n3", 51, "FOLLOWING")),
     (LAST_REPLICA, "later writes survived", violations("lost-write", spans=[(20 * SECOND_NS, 22 * SECOND_NS)])),
     (LAST_REPLICA, "the writes came after it", violations("lost-write", spans=[(55 * SECOND_NS, 60 * SECOND_NS)])),
+    (LAST_REPLICA, "no other broker kept the writes", all_lose_power),
+    (LAST_REPLICA, "the writes were on disk", syncs_each_write),
     (LAST_REPLICA, "some replicas kept the writes", violations("lost-write", numbers={"diverged": 1})),
 ]
 
