@@ -56,6 +56,7 @@ PRIMARY_BASIC = (
     scenarios.dead_primary,
     scenarios.primary_loses_coordinators,
     scenarios.coordinators_down,
+    scenarios.last_replica,
     scenarios.primary_loses_replicas,
     scenarios.only_ineligible_left,
     scenarios.frozen_agent,

@@ -434,6 +434,16 @@ def primary_loses_replicas(script: ScenarioScript) -> None:
     script.sleep(seconds=(primary.needs_replicas_s or 0) + REJECTED_WRITES_S)
 
 
+@scenario(among=Among.REPLICAS, has_setting=lambda primary: primary.skips_sync, is_essential=True)
+def last_replica(script: ScenarioScript) -> None:
+    """A primary that does not sync to disk loses its replicas, then loses power, and is the first to return."""
+    # The replicas must not crash. A system cannot know what a crashed replica still has, and may rightly distrust it.
+    script.start(("pause", *SILENT_PARTITION), "followers")
+    script.sleep(DETECTED)
+    script.hit(("power-cut",), "leader", BRIEF)
+    script.sleep(DETECTED, seconds=script.context.settle_s)
+
+
 @scenario(among=Among.REPLICAS, has_setting=lambda primary: bool(primary.ineligible))
 def only_ineligible_left(script: ScenarioScript) -> None:
     """The primary and all eligible replicas are down, so only a replica that must never be promoted could take over."""

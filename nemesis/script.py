@@ -88,6 +88,7 @@ class Primary(NamedTuple):
         needs_replicas_s: If the primary needs replicas to acknowledge writes, how long it must be without them to show
             that, in seconds. Otherwise None.
         is_synchronous: Whether each commit waits for a standby.
+        skips_sync: Whether it acknowledges writes that are not on disk yet, and relies on its replicas instead.
     """
 
     coordinators: int = 0
@@ -96,6 +97,7 @@ class Primary(NamedTuple):
     ineligible: tuple[str, ...] = ()
     needs_replicas_s: float | None = None
     is_synchronous: bool = False
+    skips_sync: bool = False
 
     @property
     def apart(self) -> int:

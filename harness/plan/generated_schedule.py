@@ -57,6 +57,7 @@ def primary_of(
         ineligible=tuple(host for host in replication.ineligible if host not in witnesses),
         needs_replicas_s=wait_s if replication.replicas_required else None,
         is_synchronous=replication.synchronous,
+        skips_sync=bool(replication.sync_setting and replication.replicas_required),
     )
 
 

@@ -152,3 +152,11 @@ def test_a_default_schedule_also_has_time_for_the_scenario_of_each_setting() -> 
     while (entry := cursor.next) is not None:
         cursor.advance(15.0 if entry.step == WAIT else 0.0)
     assert scenarios_of(cursor.recorded())[3:6] == ["primary-loses-replicas", "only-ineligible-left", "frozen-agent"]
+
+
+@pytest.mark.parametrize("skips_sync", [True, False])
+def test_the_last_replica_loses_power_only_if_the_system_relies_on_its_replicas(skips_sync: bool) -> None:
+    context = PATRONI._replace(primary=Primary(3, skips_sync=skips_sync), fault_types=("kill", "pause", "power-cut"))
+    faults = generator.generate(1, context, 900.0).faults
+    steps = [(fault.type, fault.targets) for fault in faults if fault.scenario == "last-replica.1"]
+    assert steps == ([("pause", "followers"), ("power-cut", "leader")] if skips_sync else [])

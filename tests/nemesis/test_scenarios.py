@@ -59,7 +59,7 @@ def test_a_generated_schedule_is_valid_and_has_only_the_allowed_fault_types(
 @pytest.mark.parametrize("name", CORE_SCENARIOS)
 def test_each_scenario_can_be_chosen_and_cut_down(name: str) -> None:
     context = FULL._replace(servers=5, fault_types=[*FULL.fault_types, *SCENARIOS[name].introduces])
-    primary = Primary(3, agent="a", ineligible=("n2",), needs_replicas_s=5.0)
+    primary = Primary(3, agent="a", ineligible=("n2",), needs_replicas_s=5.0, skips_sync=True)
     context = context if SCENARIOS[name].suits(context) else context._replace(servers=2, primary=primary)
     check_chosen_scenario(name, context)
 

@@ -20,7 +20,7 @@ The rules:
 6.  Shortened timeouts do not make hosts apply faults any faster, so faults then lose most races with an election.
     A target that has a fast variant therefore favors the race scenarios, and runs them before its first full mix.
     It also favors the pairs with a latency fault, since fixed delays hide a missing safety margin in a short timeout.
-7.  A plug-in's essential scenarios (`Scenario.is_essential`) are favored, because they test the run's main subject.
+7.  Essential scenarios (`Scenario.is_essential`) are favored, because they test the run's main subject.
 8.  A run with scenarios also gets the most urgent pairs of faults (`nemesis.pairs`), which take about half of its time.
     A pair counts as tried as soon as it is planned, unless the run then ends before it gets to that pair.
 9.  Servers that vote have more scenarios than a short campaign has time for, and each aims at a known type of bug.
