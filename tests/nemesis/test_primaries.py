@@ -158,5 +158,5 @@ def test_a_default_schedule_also_has_time_for_the_scenario_of_each_setting() -> 
 def test_the_last_replica_loses_power_only_if_the_system_relies_on_its_replicas(skips_sync: bool) -> None:
     context = PATRONI._replace(primary=Primary(3, skips_sync=skips_sync), fault_types=("kill", "pause", "power-cut"))
     faults = generator.generate(1, context, 900.0).faults
-    steps = [(fault.type, fault.targets) for fault in faults if fault.scenario == "last-replica.1"]
+    steps = [(fault.type, fault.targets) for fault in faults if fault.scenario == "last-replica.4"]
     assert steps == ([("pause", "followers"), ("power-cut", "leader")] if skips_sync else [])
