@@ -9,6 +9,10 @@ from onethrone.harness.results.timeline.timeline import InjectedFault
 from onethrone.plugins.known_bugs.finding_signatures import SLACK_NS, SignatureEvidence, separates
 from onethrone.plugins.known_bugs.findings import KnownBug
 
+CRASHES = ("kill", "host-kill", "power-cut")
+"""The faults that Kafka counts as an unclean shutdown, after which a replica is no longer eligible to lead."""
+ELR_DOCS = "https://kafka.apache.org/41/operations/eligible-leader-replicas"
+
 
 def _is_stopped_by(fault: InjectedFault, host: str) -> bool:
     return host in (*fault.takes_down, *fault.affected("paused"))
@@ -89,8 +93,8 @@ def _without_power(written: int, cut: InjectedFault, run: SignatureEvidence) -> 
     return {host for one in cuts if since <= one.took_effect <= until for host in one.takes_down}
 
 
-def _was_lost_by_last_replica(written: int, violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if the lost writes up to this time were at the end of the last replica's log when it lost power."""
+def _cut_of_last_replica(written: int, violation: ViolationRecord, run: SignatureEvidence) -> InjectedFault | None:
+    """Returns the power cut in which the last replica lost the writes up to this time from its log, or None."""
     later_losses = [since for since, _ in violation.spans if since > written]
     for cut in run.faults:
         if cut.type != "power-cut" or cut.took_effect < written - SLACK_NS:
@@ -102,18 +106,36 @@ def _was_lost_by_last_replica(written: int, violation: ViolationRecord, run: Sig
         if _without_power(written, cut, run) >= set(run.timeline.voters):
             continue
         if any(_leads_again_as_last_replica(cut, host, written, run) for host in cut.takes_down):
-            return True
-    return False
+            return cut
+    return None
+
+
+def _cuts_of_last_replica(violation: ViolationRecord, run: SignatureEvidence) -> list[InjectedFault]:
+    """Returns the last replica's power cut for each period of lost writes, or [] unless every period has one."""
+    if violation.code != "lost-write" or violation.numbers.get("diverged"):
+        return []
+    replication = run.timeline.run.replication if run.timeline.run else None
+    if replication is None or not replication.sync_setting:  # a broker that syncs each write must keep it
+        return []
+    cuts = [cut for _, until in violation.spans if (cut := _cut_of_last_replica(until, violation, run))]
+    return cuts if len(cuts) == len(violation.spans) else []
+
+
+def _have_all_crashed(cut: InjectedFault, run: SignatureEvidence) -> bool:
+    """Returns True if every broker was down after a crash during this power cut."""
+    faults = run.faults_during(cut.took_effect, run.timeline.until(cut))
+    return {host for one in faults if one.type in CRASHES for host in one.takes_down} >= set(run.timeline.voters)
 
 
 def last_replica_truncates_the_others(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if every lost write was one that the last in-sync replica lost in a power cut before it led."""
-    if violation.code != "lost-write" or violation.numbers.get("diverged") or not violation.spans:
-        return False
-    replication = run.timeline.run.replication if run.timeline.run else None
-    if replication is None or not replication.sync_setting:  # a broker that syncs each write must keep it
-        return False
-    return all(_was_lost_by_last_replica(until, violation, run) for _, until in violation.spans)
+    """Returns True if the last in-sync replica lost these writes and led again, though another could be trusted."""
+    return any(not _have_all_crashed(cut, run) for cut in _cuts_of_last_replica(violation, run))
+
+
+def last_known_leader_truncates_the_others(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the last in-sync replica lost these writes, and led again because all others had crashed."""
+    cuts = _cuts_of_last_replica(violation, run)
+    return bool(cuts) and all(_have_all_crashed(cut, run) for cut in cuts)
 
 
 BUGS = (
@@ -135,6 +157,12 @@ BUGS = (
         "Kafka loses writes when its last in-sync replica loses power",
         last_replica_truncates_the_others,
         ("4.1.0",),
-        "https://kafka.apache.org/41/operations/eligible-leader-replicas",
+        ELR_DOCS,
+    ),
+    KnownBug(
+        "kafka",
+        "Kafka loses writes when its last in-sync replica loses power after the others crashed",
+        last_known_leader_truncates_the_others,
+        url=ELR_DOCS,
     ),
 )

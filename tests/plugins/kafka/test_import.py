@@ -13,10 +13,10 @@ import pytest
 
 import onethrone
 from onethrone.plugins.compose import recognition
+from onethrone.plugins.compose.system import formats
 from onethrone.plugins.incidents.analysis import summarize
 from onethrone.plugins.incidents.importer.run import ImportOptions, import_logs
 from onethrone.plugins.incidents.report import terminal_text
-from tests.plugins.compose.test_recognition import logs_of
 
 pytestmark = pytest.mark.slow
 
@@ -109,9 +109,11 @@ def test_partitions_beyond_the_limit_are_reported(tmp_path: Path) -> None:
 
 
 def test_in_a_compose_file_many_partitions_do_not_hide_the_controllers() -> None:
-    texts = {}
-    for log in (LOGS / "combined-4.4.0").iterdir():
-        lines = log.read_text().splitlines(True)
-        texts[log.stem] = "".join(lines + 100 * [line for line in lines if "starts at leader epoch" in line])
-    tiers = recognition.tiers(logs_of(**texts))
+    logs = {}
+    for file in (LOGS / "combined-4.4.0").iterdir():
+        lines = file.read_text().splitlines()
+        logs[file.stem] = recognition.ServiceLog(file.stem, formats())
+        for line in lines + 100 * [line for line in lines if "starts at leader epoch" in line]:
+            logs[file.stem].feed(line)
+    tiers = recognition.tiers(logs)
     assert [(tier.format.name, tier.members) for tier in tiers] == [("kraft", ["kafka1", "kafka2", "kafka3"])]

@@ -22,6 +22,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.kafka, pytest.mark.timeout(1300)]
         ("kafka", "last-replica", set(), set(), ""),
         ("kafka/min.insync.replicas=1", "last-replica", set(), {"lost-write"}, "min.insync.replicas=2"),
         ("kafka@3.9.1", "last-replica", {"lost-write"}, set(), "another server still had"),
+        ("kafka", "crashed-replicas", {"lost-write"}, set(), "another server still had"),
+        ("kafka/log.flush.interval.messages=1", "crashed-replicas", set(), set(), ""),
         ("kafka", "blackout", set(), {"lost-write"}, "log.flush.interval.messages=1"),
         ("kafka/log.flush.interval.messages=1", "blackout", set(), set(), ""),
         ("kafka", "leader-without-followers", set(), {"stuck-leader"}, "min.insync.replicas"),

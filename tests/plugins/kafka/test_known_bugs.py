@@ -1,6 +1,7 @@
 """A run is one of Kafka's known bugs only with that bug's whole signature.
 
-The histories in `recorded` come from real runs of the schedules in examples/kafka. Each case changes one fact.
+The histories in `recorded` come from real runs of the schedules in examples/kafka, except that `crashed-replicas` comes
+from a campaign. Each case changes one fact.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.plugins.kafka.known_bugs import BUGS
 from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
-from tests.plugins.known_bugs.test_finding_signatures import SECOND_NS, Change, fault, title_of, update, violations
+from tests.plugins.known_bugs.changes import SECOND_NS, Change, fault, title_of, update, violations
 
-CLOCK, ISOLATED, LAST_REPLICA = "clock-steps-back", "isolate-controller", "last-replica"
-TITLES = dict(zip((CLOCK, ISOLATED, LAST_REPLICA), (bug.title for bug in BUGS), strict=True))
+CLOCK, ISOLATED, LAST_REPLICA, CRASHED = "clock-steps-back", "isolate-controller", "last-replica", "crashed-replicas"
+TITLES = dict(zip((CLOCK, ISOLATED, LAST_REPLICA, CRASHED), (bug.title for bug in BUGS), strict=True))
 
 
 @cache
@@ -69,6 +70,18 @@ def syncs_each_write(run: SignatureEvidence) -> None:
     update(run.timeline, run=msgspec.structs.replace(run.timeline.run, replication=replication))
 
 
+def _faults(run: SignatureEvidence, fault_type: str) -> list[InjectedFault]:
+    return [one for one in run.faults if one.type == fault_type]
+
+
+def others_are(fault_type: str) -> Change:
+    def change(run: SignatureEvidence) -> None:
+        for kill in _faults(run, "kill"):
+            kill.type = fault_type
+
+    return change
+
+
 SAME_CAUSE: list[tuple[str, str, Change]] = [
     *((name, "as recorded", lambda _: None) for name in TITLES),
     (CLOCK, "a fast clock was corrected", clock(change="skew", rate=15)),
@@ -78,6 +91,8 @@ SAME_CAUSE: list[tuple[str, str, Change]] = [
         fault("clock", parameters={"change": "jump", "offset_ms": -65_000}, stopped=90 * SECOND_NS),
     ),
     (ISOLATED, "the followers were down", fault("f1", links={}, effects=[{"down": ["n1", "n3"]}])),
+    (CRASHED, "an upgrade would not help", release("3.9.1")),
+    (CRASHED, "the hosts of the others crashed", others_are("host-kill")),
     (LAST_REPLICA, "a follower was isolated", fault("one", effects=[], links={"n2": ["n1", "n3"]})),
 ]
 
@@ -94,6 +109,8 @@ OTHER_CAUSES: list[tuple[str, str, Change]] = [
     (ISOLATED, "the release has the fix", release("3.7.0")),
     (ISOLATED, "the leader resigned late", reports("n2", 30, "LOOKING")),
     (ISOLATED, "the leader still reached a follower", fault("f1", links={"n1": ["n2"], "n2": ["n1"]})),
+    (CRASHED, "the others shut down cleanly", others_are("stop")),
+    (CRASHED, "the last replica was only killed", lambda run: update(_faults(run, "power-cut")[0], type="kill")),
     (LAST_REPLICA, "the release has the fix", release("4.1.0")),
     (LAST_REPLICA, "the leader was only killed", fault("f3", type="kill")),
     (LAST_REPLICA, "another broker lost power", fault("f3", effects=[{"down": ["n1"]}])),

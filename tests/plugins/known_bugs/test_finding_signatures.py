@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import copy
 import gzip
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -25,11 +24,10 @@ from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
 from tests.checker.history_builder import SETTINGS, HistoryBuilder, partition
+from tests.plugins.known_bugs.changes import SECOND_NS, Change, fault, title_of, update, violations
 from tests.support.paths import RECORDED
 
-SECOND_NS = 10**9
 FAILURE_MODE = "entering failure mode due to I/O error"
-Change = Callable[[SignatureEvidence], None]
 
 
 def recorded(name: str, folder: Path, *edits: tuple[str, str]) -> SignatureEvidence:
@@ -43,30 +41,6 @@ def recorded(name: str, folder: Path, *edits: tuple[str, str]) -> SignatureEvide
 
 def written(builder: HistoryBuilder, folder: Path) -> SignatureEvidence:
     return SignatureEvidence(builder.check(folder), Timeline.of(builder.ops))
-
-
-def title_of(run: SignatureEvidence) -> str | None:
-    finding = known_finding(run.verdict, run.timeline)
-    return finding.title if finding else None
-
-
-def update(target: object, **fields: Any) -> None:
-    for name, value in fields.items():
-        setattr(target, name, value)
-
-
-def violations(code: str, **fields: Any) -> Change:
-    """Changes these fields of each violation with this code."""
-
-    def change(run: SignatureEvidence) -> None:
-        for violation in run.violations(code):
-            update(violation, **fields)
-
-    return change
-
-
-def fault(name: str, **fields: Any) -> Change:
-    return lambda run: update(run.timeline.faults[name], **fields)
 
 
 def states(host: str, since_s: float, until_s: float, **fields: Any) -> Change:
