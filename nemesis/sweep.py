@@ -182,15 +182,22 @@ class SweepRules(GeneratorRules):
         """Adds the steps that make the cluster depend on the affected server, whose reference is `affected`.
 
         The hosts that this takes out stay out during the restart, so the cluster needs that server again afterward.
+        The exception is a primary that needs replicas to acknowledge a write, which gets them back first.
         """
         if script.minority and not script.context.primary:
             scenarios.make_leader(script, affected)
             return
         # The stand-ins go first. Once the leader is down, "follower" could mean that server too.
+        others, primary = "", script.context.primary
         if stand_ins := _stand_ins(script.context, probe.role, affected):
-            self.take_out(script, COORDINATORS if probe.role == COORDINATORS else FOLLOWER, stand_ins)
-        self.take_out(script, LEADER, "leader")
+            others = self.take_out(script, COORDINATORS if probe.role == COORDINATORS else FOLLOWER, stand_ins)
+        leader = self.take_out(script, LEADER, "leader")
         script.sleep(DETECTED / 2)
+        if primary and primary.needs_replicas_s is not None and probe.role != COORDINATORS:
+            # Alone, the new primary would accept no write, and its restart would only test the loss of all servers.
+            script.converge()
+            script.stop(others or leader)
+            script.sleep(seconds=REPLICA_REJOIN_S)
 
     def take_out(self, script: ScenarioScript, role: str, targets: str) -> str:
         """Crashes or isolates `targets`, which have this role. Returns the fault's reference, or "" if it cannot."""

@@ -80,6 +80,17 @@ def test_only_the_affected_replica_is_left_to_be_promoted() -> None:
         assert restarted == affected == set(SERVERS).difference(*others)
 
 
+@pytest.mark.parametrize("servers", [2, 3])
+@pytest.mark.parametrize(("needs_replicas_s", "is_alone"), [(None, True), (10.0, False)])
+def test_a_primary_that_needs_a_replica_gets_one_back_before_its_restart(
+    servers: int, needs_replicas_s: float | None, is_alone: bool
+) -> None:
+    context = PRIMARY._replace(servers=servers, primary=Primary(3, needs_replicas_s=needs_replicas_s))
+    faults = generator.scenario_named("pause-follower-probe").generate(ScenarioScript(random.Random(1), context))
+    *crashes, restart = (fault for fault in faults if fault.type in CRASH)
+    assert all(fault.at_s + (fault.for_s or 0) > restart.at_s for fault in crashes) == is_alone
+
+
 def test_the_affected_coordinator_is_needed_for_the_quorum_of_the_failover() -> None:
     view = ClusterView(SERVERS, leader="n1", services=COORDINATORS, coordinators=COORDINATORS)
     affected, stand_in, primary, restarted = hosts_hit("kill-coordinators-probe", PRIMARY, view)
