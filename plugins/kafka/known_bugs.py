@@ -54,6 +54,19 @@ def follower_rejects_pre_votes(violation: ViolationRecord, run: SignatureEvidenc
     return bool(stalled) and not run.timeline.is_quorum(set(violation.servers) - stalled, violation.time)
 
 
+def leader_keeps_lingering(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if writes stopped just as the leader's clock stepped back, and it stayed the leader."""
+    if violation.code != "not-serving" or violation.since is None or violation.until is None:
+        return False
+    states = {host: run.timeline.state_at(host, violation.time) for host in run.timeline.voters}
+    return any(
+        state.time <= stepped and abs(violation.since - stepped) <= SLACK_NS and violation.until <= caught_up + SLACK_NS
+        for host, state in states.items()
+        if state is not None and state.role == "LEADING"
+        for stepped, caught_up in _steps_back(host, run)
+    )
+
+
 def leader_never_resigns(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if faults took a leader's quorum away, and the leader did not resign for as long as they lasted."""
     if violation.code != "stale-leader" or len(violation.servers) != 1:
@@ -165,4 +178,5 @@ BUGS = (
         last_known_leader_truncates_the_others,
         url=ELR_DOCS,
     ),
+    KnownBug("kraft", "Kafka's active controller commits nothing after its clock steps back", leader_keeps_lingering),
 )

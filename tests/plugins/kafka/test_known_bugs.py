@@ -1,7 +1,7 @@
 """A run is one of Kafka's known bugs only with that bug's whole signature.
 
-The histories in `recorded` come from real runs of the schedules in examples/kafka, except that `crashed-replicas` comes
-from a campaign. Each case changes one fact.
+The histories in `recorded` come from real runs of the schedules in examples/kafka, except that `crashed-replicas` and
+`leader-clock` come from campaigns. Each case changes one fact.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
 from tests.plugins.known_bugs.changes import SECOND_NS, Change, fault, title_of, update, violations
 
 CLOCK, ISOLATED, LAST_REPLICA, CRASHED = "clock-steps-back", "isolate-controller", "last-replica", "crashed-replicas"
-TITLES = dict(zip((CLOCK, ISOLATED, LAST_REPLICA, CRASHED), (bug.title for bug in BUGS), strict=True))
+LINGER = "leader-clock"
+TITLES = dict(zip((CLOCK, ISOLATED, LAST_REPLICA, CRASHED, LINGER), (bug.title for bug in BUGS), strict=True))
 
 
 @cache
@@ -106,6 +107,10 @@ OTHER_CAUSES: list[tuple[str, str, Change]] = [
     (CLOCK, "the follower's timer expired", reports("n2", 23, "LOOKING")),
     (CLOCK, "the server was no follower", reports("n2", 10, "LOOKING")),
     (CLOCK, "the others were a quorum", violations("no-leader", servers=["n1", "n2", "n3"])),
+    (LINGER, "writes stopped later", violations("not-serving", since=25 * SECOND_NS)),
+    (LINGER, "the outage outlasted the step", violations("not-serving", until=200 * SECOND_NS)),
+    (LINGER, "the step was on a follower", fault("f8", effects=[{"clock": ["n2"]}])),
+    (LINGER, "the server was elected after the step", reports("n1", 30, "LEADING")),
     (ISOLATED, "the release has the fix", release("3.7.0")),
     (ISOLATED, "the leader resigned late", reports("n2", 30, "LOOKING")),
     (ISOLATED, "the leader still reached a follower", fault("f1", links={"n1": ["n2"], "n2": ["n1"]})),
