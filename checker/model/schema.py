@@ -738,7 +738,7 @@ class PromotionRefusedOp(msgspec.Struct):
 
 
 class ReplicasOp(msgspec.Struct):
-    """The value of `replicas`: the replicas that a server reports as safe to promote. It never affects a verdict."""
+    """The value of `replicas`: the replicas that a server reports as safe to promote."""
 
     in_sync: list[str]
     """The hosts that a write has to reach."""
