@@ -15,6 +15,7 @@ The deadlines in the system files cover a plain failover. Three things can take 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import combinations
 from typing import Annotated, Final
 
@@ -99,18 +100,36 @@ def _isr_shrink(table: Table, gap: WriteGap, view: View) -> Intervals:
     return gap.extra(round(LAG_CHECKS * settings.replica_lag_time_max_ms * 10**6))
 
 
-def _cannot_shrink(now: Conditions) -> bool:
-    """Returns True if the leader has lost a follower, and has no quorum of controllers to remove it."""
+def _cannot_remove(follower: str, now: Conditions) -> bool:
+    """Returns True if the leader has lost this follower, and has no quorum of controllers to remove it."""
     if not isinstance(now, PrimaryConditions) or now.majority is None:
         return False
     is_staying = now.primary in now.majority.hosts  # otherwise a failover is due, which needs no allowance
-    return is_staying and now.majority.hosts != now.voters and not now.is_backed(now.primary)
+    return is_staying and follower not in now.majority.hosts and not now.is_backed(now.primary)
+
+
+@derived
+def _removed(table: Table, follower: str) -> Intervals:
+    """Returns when a follower is offline, and Kafka has since listed the in-sync replicas without it.
+
+    Once it is back, the leader may be adding it again, and then waits for it before any list shows that.
+    """
+    lists = (op for op in table.record.remarks if op.f == "replicas")
+    times = sorted(op.time for op in lists if follower not in op.value["in_sync"])
+    removed = []
+    for since, until in table.when("down", "paused", of=follower).sure:
+        if listed := [time for time in times if since < time < until]:
+            removed.append((listed[0], until))
+    return Intervals(removed)
 
 
 def _without_controller(table: Table, view: View) -> Intervals:
     if _settings(table).acks != "all":
         return NEVER
-    return conditions(table, view).where(_cannot_shrink)
+    return union(
+        conditions(table, view).where(partial(_cannot_remove, follower)) - _removed(table, follower)
+        for follower in table.run.voters
+    )
 
 
 def _silences(table: Table, view: View) -> Iterator[tuple[Fact, Span]]:
@@ -166,7 +185,8 @@ EXTENSIONS = (
         applies_to=WriteGap,
         effect="splits",
         label="while no controller could remove a lost follower from the in-sync replicas",
-        when="In Kafka with `acks=all`, the leader has lost a follower, and cannot reach a quorum of controllers.",
+        when="In Kafka with `acks=all`, the leader has lost a follower that may still be in sync, and cannot reach "
+        "a quorum of controllers.",
         allowance=lambda table, _: _without_controller(table, "sure"),
         uncertainty=lambda table, _: _without_controller(table, "may"),
     ),

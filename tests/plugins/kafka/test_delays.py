@@ -61,6 +61,26 @@ def test_only_a_quorum_of_controllers_can_remove_a_follower(down: str, codes: li
 
 
 @pytest.mark.parametrize(
+    ("in_sync", "listed_at", "codes"),
+    [
+        pytest.param(["n1", "n2"], 15, ["not-serving"], id="it had been removed"),
+        pytest.param(["n1", "n2", "n3"], 15, [], id="it was still in sync"),
+        pytest.param(["n1", "n2"], 3, [], id="it may have been added again before it died"),
+    ],
+)
+def test_writes_do_not_wait_for_a_dead_follower_that_kafka_has_removed(
+    in_sync: list[str], listed_at: float, codes: list[str], tmp_path: Path
+) -> None:
+    builder = cluster()
+    builder.kill("n3", 5, 90)
+    builder.add("n1", "info", "replicas", {"in_sync": in_sync}, at=listed_at)
+    for host in ("d1", "d2"):
+        builder.kill(host, 50, 85)
+    builder.streams("n3", "n1", 91)
+    assert codes_after_stall(builder, tmp_path, 50, 85) == codes
+
+
+@pytest.mark.parametrize(
     ("fault_type", "effects", "until", "codes"),
     [
         ("partition", partition("n1", "n3"), 40, []),
