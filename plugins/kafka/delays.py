@@ -50,6 +50,11 @@ class KafkaSettings(msgspec.Struct, frozen=True):
     socket_connection_setup_timeout_max_ms: _Milliseconds = 30_000
     """Kafka's default, because the history of a Compose file has only the settings that its servers state."""
 
+    @property
+    def waits_for_replicas(self) -> bool:
+        """Whether a write waits for every in-sync replica."""
+        return self.acks in ("all", "-1")
+
 
 class KafkaRunPart(RunPart, frozen=True):
     """Reads Kafka's settings from the `run` op."""
@@ -95,7 +100,7 @@ def _lagging(table: Table, view: View) -> Intervals:
 
 def _isr_shrink(table: Table, gap: WriteGap, view: View) -> Intervals:
     settings = _settings(table)
-    if settings.acks != "all" or not _lagging(table, view).overlapping(*gap.span):
+    if not settings.waits_for_replicas or not _lagging(table, view).overlapping(*gap.span):
         return NEVER
     return gap.extra(round(LAG_CHECKS * settings.replica_lag_time_max_ms * 10**6))
 
@@ -124,7 +129,7 @@ def _removed(table: Table, follower: str) -> Intervals:
 
 
 def _without_controller(table: Table, view: View) -> Intervals:
-    if _settings(table).acks != "all":
+    if not _settings(table).waits_for_replicas:
         return NEVER
     return union(
         conditions(table, view).where(partial(_cannot_remove, follower)) - _removed(table, follower)

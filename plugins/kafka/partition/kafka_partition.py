@@ -33,7 +33,7 @@ PREFIX = b"onethrone-value="
 EARLIEST, LATEST = -2, -1
 """The timestamps with which ListOffsets asks for the start of the log, and for its high watermark."""
 NO_LEADER = ANY_EPOCH = CONSUMER = -1
-NOT_ENOUGH_REPLICAS, TOPIC_ALREADY_EXISTS, INVALID_CONFIG = 19, 36, 40
+OFFSET_OUT_OF_RANGE, NOT_ENOUGH_REPLICAS, TOPIC_ALREADY_EXISTS, INVALID_CONFIG = 1, 19, 36, 40
 BAD_INPUT = 254
 """The exit code with which `init` rejects the settings (docs/system-files.md, "Initializing the cluster")."""
 BROKER_RESOURCE, UNKNOWN_TYPE = 4, 0
@@ -131,7 +131,8 @@ class PartitionClient:
         except KafkaError as error:
             raise NotWritten(error) from None
         batch = MemoryRecordsBuilder(magic=2, compression_type=0, batch_size=1024)
-        batch.append(round(time.time() * 1000), None, _record(value))
+        # A compacted topic needs a key, and keeps one record for each.
+        batch.append(round(time.time() * 1000), key=_record(value), value=_record(value))
         batch.close()
         topic_class = ProduceRequest.TopicProduceData
         partitions = _item(topic_class.PartitionProduceData, index=0, records=bytes(batch.buffer()))
@@ -182,6 +183,9 @@ class PartitionClient:
         response = self._broker.call(request)
         check(response.error_code)
         (answer,) = response.responses[0].partitions
+        if answer.error_code == OFFSET_OUT_OF_RANGE and position == 0:
+            # Reading on from the oldest message would make the expired ones count as lost.
+            raise KafkaError("old messages have expired; raise retention.ms or retention.bytes")
         check(answer.error_code)
         return bytes(answer.records or b"")
 
@@ -217,7 +221,7 @@ def create(replicas: int) -> None:
     )
     (result,) = broker.call(CreateTopicsRequest(version=4, topics=topics, timeout_ms=REQUEST_MS)).topics
     if result.error_code == INVALID_CONFIG:
-        print(f"Kafka accepts a setting neither for its brokers nor for a topic: {result.error_message}")
+        print(f"Kafka rejected a setting: {result.error_message}")
         sys.exit(BAD_INPUT)
     if result.error_code not in (0, TOPIC_ALREADY_EXISTS):
         sys.exit(f"Kafka refused to create the topic: {result.error_message}")

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.checker.verdict import Verdict
 from tests.support.lab_runs import onethrone, run_and_check, uncertain_reasons
 from tests.support.paths import ROOT
 
@@ -43,6 +44,25 @@ def test_a_schedule_gets_its_right_answer(
     assert ("lost-write" in failures | warnings) == any(finding.code == "lost-write" for finding in findings)
     assert advice in " ".join(finding.advice for finding in findings)
     assert not uncertain_reasons(verdict)
+
+
+def run_with(folder: Path, *settings: str) -> Verdict:
+    schedule = folder / "kill.toml"
+    schedule.write_text('fault = [{ type = "kill", targets = "leader", at = "8s", for = "3s", until = "converged" }]')
+    options = " ".join(f"--set {setting}" for setting in ("controllers=1", *settings))
+    return run_and_check(folder, f"run --system kafka --schedule {schedule} {options}")
+
+
+def test_our_client_works_on_a_compacted_and_compressed_topic(tmp_path: Path) -> None:
+    verdict = run_with(tmp_path, "acks=-1", "compression.type=zstd", "cleanup.policy=compact")
+    assert (verdict.violations, uncertain_reasons(verdict)) == ([], [])
+
+
+def test_expired_messages_are_not_lost_ones(tmp_path: Path) -> None:
+    settings = ("retention.ms=2000", "log.retention.check.interval.ms=1000", "log.initial.task.delay.ms=0")
+    verdict = run_with(tmp_path, *settings)
+    assert verdict.violations == []
+    assert "retention.ms" in str(uncertain_reasons(verdict))
 
 
 def test_a_misspelled_setting_is_bad_input(tmp_path: Path) -> None:
