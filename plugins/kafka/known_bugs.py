@@ -83,14 +83,14 @@ def leader_never_resigns(violation: ViolationRecord, run: SignatureEvidence) -> 
     return not states or states[0].role == "down"
 
 
-def _leads_again_as_last_replica(cut: InjectedFault, host: str, written: int, run: SignatureEvidence) -> bool:
+def _leads_again_as_last_replica(cut: InjectedFault, written: int, run: SignatureEvidence) -> bool:
     """Returns True if a broker was the next leader after its power cut, and had no other replica to catch up with.
 
     Args:
         written: When the last of the lost writes was acknowledged.
     """
     successor = next((one for one in run.timeline.leaderships_of(None) if one.elected > cut.took_effect), None)
-    if successor is None or successor.host != host:
+    if successor is None or (host := successor.host) not in cut.takes_down:
         return False
     if any(state.role == "FOLLOWING" for state in run.timeline.between(host, cut.took_effect, successor.elected)):
         return False
@@ -106,32 +106,37 @@ def _without_power(written: int, cut: InjectedFault, run: SignatureEvidence) -> 
     return {host for one in cuts if since <= one.took_effect <= until for host in one.takes_down}
 
 
-def _cut_of_last_replica(written: int, violation: ViolationRecord, run: SignatureEvidence) -> InjectedFault | None:
-    """Returns the power cut in which the last replica lost the writes up to this time from its log, or None."""
+def _cuts_after(written: int, violation: ViolationRecord, run: SignatureEvidence) -> list[InjectedFault]:
+    """Returns the power cuts that can have taken the lost writes up to this time."""
     later_losses = [since for since, _ in violation.spans if since > written]
-    for cut in run.faults:
-        if cut.type != "power-cut" or cut.took_effect < written - SLACK_NS:
-            continue
-        # A power cut takes only the end of a log. If a later write has survived, something else lost these.
-        if run.timeline.has_acknowledged_between(written + 1, min([cut.took_effect, *later_losses])):
-            continue
-        # The bug deletes writes that another replica still had. If all lost power, every release loses them.
-        if _without_power(written, cut, run) >= set(run.timeline.voters):
-            continue
-        if any(_leads_again_as_last_replica(cut, host, written, run) for host in cut.takes_down):
-            return cut
-    return None
+    cuts = (cut for cut in run.faults if cut.type == "power-cut" and cut.took_effect >= written - SLACK_NS)
+    # A power cut takes only the end of a log. If a later write has survived, something else lost these.
+    return [
+        cut
+        for cut in cuts
+        if not run.timeline.has_acknowledged_between(written + 1, min([cut.took_effect, *later_losses]))
+    ]
 
 
 def _cuts_of_last_replica(violation: ViolationRecord, run: SignatureEvidence) -> list[InjectedFault]:
-    """Returns the last replica's power cut for each period of lost writes, or [] unless every period has one."""
+    """Returns the last replica's power cut for each period of lost writes, or [] if some period lacks one.
+
+    A period is left out if all brokers lost power, because every release then loses writes by design.
+    """
     if violation.code != "lost-write" or violation.numbers.get("diverged"):
         return []
     replication = run.timeline.run.replication if run.timeline.run else None
     if replication is None or not replication.sync_setting:  # a broker that syncs each write must keep it
         return []
-    cuts = [cut for _, until in violation.spans if (cut := _cut_of_last_replica(until, violation, run))]
-    return cuts if len(cuts) == len(violation.spans) else []
+    found = []
+    for _, written in violation.spans:
+        cuts = _cuts_after(written, violation, run)
+        partial = [cut for cut in cuts if not _without_power(written, cut, run) >= set(run.timeline.voters)]
+        own = [cut for cut in partial if _leads_again_as_last_replica(cut, written, run)]
+        if not own and len(partial) == len(cuts):
+            return []
+        found += own[:1]
+    return found
 
 
 def _have_all_crashed(cut: InjectedFault, run: SignatureEvidence) -> bool:

@@ -138,3 +138,7 @@ def test_a_run_with_the_signature_is_the_known_bug(name: str, change: Change) ->
 @pytest.mark.parametrize(("name", "change"), [pytest.param(name, how, id=why) for name, why, how in OTHER_CAUSES])
 def test_the_same_failure_with_another_cause_is_not_known(name: str, change: Change) -> None:
     assert title_after(name, change) is None
+
+
+def test_a_later_blackout_does_not_hide_the_known_bug() -> None:
+    assert title_of(recorded("last-replica-and-blackout")) == TITLES[LAST_REPLICA]
