@@ -59,8 +59,8 @@ def test_our_client_works_on_a_compacted_and_compressed_topic(tmp_path: Path) ->
 
 
 def test_expired_messages_are_not_lost_ones(tmp_path: Path) -> None:
-    settings = ("retention.ms=2000", "log.retention.check.interval.ms=1000", "log.initial.task.delay.ms=0")
-    verdict = run_with(tmp_path, *settings)
+    checks_often = ("log.retention.check.interval.ms=1000", "log.initial.task.delay.ms=0")
+    verdict = run_with(tmp_path, "retention.ms=2000", "segment.ms=1000", *checks_often)
     assert verdict.violations == []
     assert "retention.ms" in str(uncertain_reasons(verdict))
 
