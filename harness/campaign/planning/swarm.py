@@ -52,8 +52,8 @@ OTHER_SIZE, OTHER_THRESHOLDS, LONG, RACE = 0.2, 0.4, 2, 0.4
 """Weights of a scenario's attention: at another size, with other thresholds, if it is long, and if it is a race."""
 MARGINS = 4
 """The factor for the weight of a pair with a latency fault, if the target has a fast variant."""
-CLIENTS = 0.4
-"""The weight of the attention of a scenario that tests clients."""
+ESSENTIAL = 0.4
+"""The weight of the attention of an essential scenario."""
 
 
 def takes_long(name: str) -> bool:
@@ -154,11 +154,11 @@ def _go_before_pairs(untried: Collection[str]) -> bool:
 def _weight(name: str, has_fast_variant: bool) -> float:
     """Returns the factor for a scenario's score of past testing. Below 1, the scenario is picked more often.
 
-    It is below 1 for scenarios that test clients, and for race scenarios if the target also runs with shortened
+    It is below 1 for essential scenarios, and for race scenarios if the target also runs with shortened
     timeouts (`has_fast_variant`). Otherwise it is 1.
     """
     if SCENARIOS[name].is_essential:
-        return CLIENTS
+        return ESSENTIAL
     return RACE if has_fast_variant and SCENARIOS[name].is_race else 1
 
 

@@ -56,7 +56,7 @@ def test_a_run_opens_with_every_possible_scenario_for_clients(context: Context, 
 
 
 def test_a_run_without_an_application_has_no_scenario_for_clients() -> None:
-    assert set(CLIENT_SCENARIOS) == {name for name, scenario in SCENARIOS.items() if scenario.is_essential}
+    assert all(SCENARIOS[name].is_essential for name in CLIENT_SCENARIOS)
     assert not set(CLIENT_SCENARIOS) & set(names(generator.generate(1, VOTERS._replace(environments=()), 3600.0)))
 
 
