@@ -14,6 +14,8 @@ from tests.checker.history_builder import HistoryBuilder, partition
 from tests.checker.history_edits import answer_with
 from tests.checker.primary_builder import PrimaryHistoryBuilder
 
+pytestmark = pytest.mark.needs_plugins
+
 NO_REPLICAS = partition("n1", "n2 n3")
 BAD_DISK = [{"disk": ["n1"]}]
 

@@ -149,7 +149,8 @@ def test_untried_scenarios_go_before_pairs_only_if_the_servers_vote(among: Among
 
 
 def test_the_target_with_normal_timeouts_begins_with_the_scenarios_that_race_with_an_event() -> None:
-    chosen = Swarm().choose(make_job(1), OF_THE_CLUSTER, has_fast_variant=True)
+    of_voters = [name for name in OF_THE_CLUSTER if Among.VOTERS in SCENARIOS[name].among]
+    chosen = Swarm().choose(make_job(1), of_voters, has_fast_variant=True)
     assert [SCENARIOS[name].is_race for name in chosen[:3]] == [True] * 3
 
 
