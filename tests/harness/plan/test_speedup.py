@@ -65,7 +65,7 @@ def test_a_deadline_keeps_an_allowance_and_booting_takes_as_long_as_ever() -> No
 def test_every_system_runs_at_its_fastest_and_within_its_own_deadlines(system: str) -> None:
     own = planned(system=system)
     fast = checks.check(own.with_key(speedup.KEY, speedup.fastest(own)), "")
-    assert (fast.time.speedup > 1) == (system not in ("nomad", "patroni", "rabbitmq"))
+    assert (fast.time.speedup > 1) == (system not in ("kraft", "nomad", "patroni", "rabbitmq"))
     fast_op, own_op = run_op(fast), run_op(own)
     assert all(fast_op["bounds"][name] <= deadline_s for name, deadline_s in own_op["bounds"].items())
     assert fast_op["bounds"]["convergence_s"] == own_op["bounds"]["convergence_s"]
