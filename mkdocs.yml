@@ -55,12 +55,12 @@ nav:
       - api.md
       - custom-checks.md
   - Plug-ins:
-      - Systems: [systems.md, postgresql.md, redis.md, kafka.md, writing-a-system.md, system-files.md]
+      - Systems: [systems.md, kafka.md, writing-a-system.md, system-files.md]
       - compose.md
       - kubernetes.md
-      - Applications: [application-tutorial.md, applications.md]
-      - Leases: [lease-tutorial.md, leases.md]
-      - Incidents: [incident-tutorial.md, incidents.md]
+      - applications.md
+      - leases.md
+      - incidents.md
       - failover.md
   - Write your own plug-in: [plug-ins.md, system-plug-ins.md, writing-a-fault.md, public-modules.md]
   - Reference:
@@ -73,7 +73,7 @@ nav:
       - glossary.md
       - SECURITY.md
       - CHANGELOG.md
-  - Background: [limits.md, checking.md, findings.md, client-libraries.md, recall.md, forty-incidents.md]
+  - Background: [limits.md, checking.md, findings.md, client-libraries.md, recall.md]
   - Bug reports for other projects:
       - upstream/index.md
       - upstream/pysyncobj-two-removals.md

@@ -20,13 +20,24 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 import pytest
 
+from onethrone.checker.model.schema import LookupTimes
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.systems import registry
+from onethrone.harness.systems.oldest_releases import OldestRelease
 from onethrone.nemesis import schedule
 from onethrone.nemesis.faults import FaultSpec
 from onethrone.plugins.pytest import hooks as pytest_plugin
+from onethrone.plugins.system_files.tables import (
+    ExitTable,
+    InForceTable,
+    PeersTable,
+    PollTable,
+    StoredTable,
+    SystemFile,
+)
 from tests.journeys.command import onethrone
 from tests.support import reference
 from tests.support.documented_fault import registered_fault_type
@@ -147,9 +158,13 @@ def anchors(page: Path) -> set[str]:
 
 
 def test_the_index_has_every_page() -> None:
-    listed = {target for target, _ in LINK.findall((ROOT / "docs/index.md").read_text(encoding="utf-8"))}
-    pages = {page.relative_to(ROOT / "docs").as_posix() for page in ROOT.glob("docs/**/*.md")}
-    assert pages - {"index.md"} - listed == set()
+    """The bug reports in docs/upstream/ have an index of their own."""
+    docs = ROOT / "docs"
+    for page in docs.glob("**/*.md"):
+        is_bug_report = page.parent == docs / "upstream" and page.name != "index.md"
+        index = docs / "upstream/index.md" if is_bug_report else docs / "index.md"
+        listed = {index.parent / target for target, _ in LINK.findall(index.read_text(encoding="utf-8"))}
+        assert page == index or page in listed, f"{index} does not link to {page}"
 
 
 def test_the_glossary_is_short() -> None:
@@ -179,11 +194,19 @@ def test_the_reference_of_schedules_has_every_key() -> None:
     assert all(f"`{key}`" in text for key in saved_only)
 
 
+@pytest.mark.parametrize(
+    "table", [SystemFile, PeersTable, PollTable, InForceTable, StoredTable, ExitTable, OldestRelease, LookupTimes]
+)
+def test_the_reference_of_system_files_has_the_keys_that_are_not_generated(table: type[msgspec.Struct]) -> None:
+    text = (ROOT / "docs/system-files.md").read_text(encoding="utf-8")
+    assert [key for key in table.__struct_fields__ if not re.search(rf"(^|[`\[]){key}\b", text, re.MULTILINE)] == []
+
+
 def test_every_step_of_the_walks_names_a_function() -> None:
     """So that the walks cannot become prose that nothing checks."""
     text = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
     walks = re.findall(r"## Walk-through: a (\w+)\n(.+?)(?=\n## |\Z)", text, re.DOTALL)
-    assert [name for name, _ in walks] == ["system", "fault", "pod", "log", "campaign", "seed"]
+    assert [name for name, _ in walks] == ["system", "fault"]
     for _, walk in walks:
         steps = [line for line in walk.splitlines() if line.startswith("| ")][1:]
         assert len(steps) > 5
@@ -267,11 +290,7 @@ REPLACED = {
 """Patterns in a command line that cannot work as they are written, and what a dry run gets instead."""
 
 REFUSED = {
-    # The page shows this error.
-    "mongodb@4.2.15": "is older than 5.0",
-    "down_after_ms=1800000": "a default run would last",
     # Only the reader has these files.
-    "jars=/": "found no JAR files",
     "sent.zip": "there is no such file",
 }
 """Parts of the command lines whose dry run has to fail, each with its error."""

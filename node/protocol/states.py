@@ -159,18 +159,12 @@ def page() -> str:
         "```",
         "",
         "Each arrow is labeled with the `Server` method that makes the transition. "
-        "A server always restarts in LOOKING.",
+        "`node/protocol/states.py` says when each transition happens. A server always restarts in LOOKING.",
         "",
         "| State | What the server does there, and for how long |",
         "| --- | --- |",
         *("| %s | %s |" % (name(state), description) for state, description in STATES.items()),
-        "",
-        "| From | To | Rule | When |",
-        "| --- | --- | --- | --- |",
     ]
-    for t in TRANSITIONS:
-        before = "" if t.before is None else name(t.before)
-        lines.append("| %s | %s | `%s` | %s |" % (before, name(t.after), t.rule, t.when))
     return "\n".join(lines) + "\n"
 
 

@@ -61,29 +61,50 @@ _Sentences = Annotated[tuple[_Sentence, ...], Meta(max_length=32)]
 
 
 class InForceAnswer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The JSON that the `[in_force]` command prints on one host. docs/system-files.md describes each key."""
+    """The JSON that the `[in_force]` command prints on one host. `make reference` lists its keys in the docs."""
 
     settings: dict[str, Value] = msgspec.field(default_factory=dict)
+    """Values for `[settings]`. If hosts differ, the largest number is used, and a boolean must be true everywhere."""
     inferred: _Sentences = ()
+    """The `settings` that are only a guess. The user's own `[settings]` override them."""
     ports: Annotated[tuple[Port, ...], Meta(max_length=16)] = ()
+    """The server's peer ports."""
     client_port: Port | None = None
+    """The server's client port."""
     names: _Sentences = ()
+    """The names that its peers use for it."""
     votes: bool = True
+    """Whether the server votes."""
     voters: int = 0
+    """How many voters it knows of. A learner has no vote, but knows the voters."""
     eligible: bool = True
+    """False for a server that is never promoted."""
     ineligible_setting: _Sentence = ""
+    """As in `[replication]`."""
     untested_settings: _Sentences = ()
+    """As in `[replication]`."""
     has_data: bool = True
+    """False for a witness."""
     delay_s: Annotated[float, Meta(ge=0, lt=1e9)] = 0.0
+    """The delay of a delayed replica."""
     decides: bool = False
+    """Whether this host is a coordinator."""
     coordinators: _Sentences = ()
+    """The coordinators, as `HOST` or `HOST:PORT`."""
     shard: _Sentence = ""
+    """The name of the server's shard."""
     unformed: bool = False
+    """True if the cluster still needs initializing."""
     releases: dict[_Sentence, _Sentence] = msgspec.field(default_factory=dict)
+    """The version of each `product` in `[[oldest_releases]]`."""
     no_deadlines: _Sentence = ""
+    """Why the server's timeouts are unknown."""
     no_clients: _Sentence = ""
+    """Why the test clients cannot connect."""
     no_restart: _Sentence = ""
+    """Why the server could not restart after a kill."""
     notes: _Sentences = ()
+    """Sentences to show in the report."""
 
     @property
     def is_learner(self) -> bool:

@@ -250,7 +250,7 @@ def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
             "Compose services cannot be candidates for a lease; to test a primary with replicas, remove `store` and "
             "[probe]"
         )
-        problems.append(Problem("", "store", f"{message} (docs/postgresql.md)"))
+        problems.append(Problem("", "store", f"{message} (docs/systems.md)"))
         document = {key: value for key, value in document.items() if key not in ("store", "probe")}
     for name in ("patterns", "poll", "stored", "imports"):
         if isinstance(table := document.get(name), dict):

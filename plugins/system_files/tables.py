@@ -1,4 +1,4 @@
-"""The format of a TOML system. docs/system-files.md describes every key.
+"""The format of a TOML system. `make reference` copies the keys' docstrings into docs/system-files.md.
 
 id = "{host}"                                 # how the servers refer to each other
 start = "thingd --me {id} --peers {peers}"    # runs for as long as the server does
@@ -63,10 +63,11 @@ class ServiceTable(msgspec.Struct, frozen=True):
     """An entry of `[services]`: a supporting process, such as a DCS or a proxy, that runs on its own hosts."""
 
     start: str = ""
+    """The command that runs an instance. Its `{address}` is a DNS name, so listen on `0.0.0.0`."""
     count: Annotated[int, Meta(ge=0, le=9)] | None = None
-    """The number of instances, named NAME1, NAME2 and so on. By default there is one instance, named NAME."""
+    """The number of instances, named `NAME1`, `NAME2` and so on. By default there is one, named `NAME`."""
     port: Port | None = None
-    """The port that the service's placeholder appends to the name of each instance."""
+    """The port in the placeholder `{NAME}`, which lists the instances: `etcd1:2379,etcd2:2379`."""
     peers: PeersTable = PeersTable()
     """The format of `{peers}` and `{others}`, which list the instances of this service."""
     servers: PeersTable = PeersTable()
@@ -77,14 +78,23 @@ class PatternsTable(msgspec.Struct, frozen=True):
     """The `[patterns]` table, which matches log lines. If a key has several patterns, any of them may match."""
 
     leads: Patterns = ()
+    """The server is the leader. This key is required, here or in `[poll]`."""
     follows: Patterns = ()
+    """The server follows `leader`, or is the leader if that is its own name."""
     no_leader: Patterns = ()
+    """The server has no leader, for example because it is a candidate."""
     steps_down: Patterns = ()
+    """The server is not the leader, but may still have one."""
     epoch: Patterns = ()
+    """The server is in this epoch."""
     votes: Patterns = ()
+    """The server voted for `leader` in `epoch`."""
     alias: Patterns = ()
+    """The server has this name."""
     error: Patterns = ()
+    """The server logged an error. It appears in the report, but does not affect the verdict."""
     replicas: Patterns = ()
+    """These replicas are in sync, or eligible to lead. The report shows each change."""
 
     def by_key(self) -> dict[str, Patterns]:
         """Returns the patterns of each key that has any."""
@@ -116,19 +126,33 @@ class ImportsTable(PatternsTable, frozen=True):
     """The `[imports]` table: extra patterns for `onethrone import`, which has only the logs to go by."""
 
     hears: Patterns = ()
+    """The server heard that `leader` is the leader, which may be out of date."""
     remembers: Patterns = ()
+    """This `follows` line proves contact with the leader only if its epoch is new."""
     echoes: Patterns = ()
+    """This `leads` or `steps_down` line may be logged late."""
     misses: Patterns = ()
+    """A request failed because there was no leader."""
     sees: Patterns = ()
+    """This `leads` or `follows` line proves that the leader is working."""
     unrelated: Patterns = ()
+    """This line is not a symptom, even if a symptom pattern matches it."""
     recognize: Patterns = ()
+    """This line comes from this system."""
     writer: Patterns = ()
+    """The named server wrote this line. Use it when servers share a log file."""
     names: Patterns = ()
+    """These names all belong to the same server."""
     cluster: Patterns = ()
+    """The server belongs to this cluster."""
     group: Patterns = ()
+    """This line is about a group that has its own leader."""
     version: Patterns = ()
+    """The server runs this release."""
     started: Patterns = ()
+    """A process started."""
     stopped: Patterns = ()
+    """A process is shutting down gracefully."""
     symptoms: dict[str, Any] = msgspec.field(default_factory=dict)
     """The patterns for each kind of symptom, such as a slow disk."""
     quorum: bool = True
@@ -167,39 +191,52 @@ class ClientsTable(msgspec.Struct, frozen=True):
     """The `[clients]` table: commands that write and read integers. Each runs on the host of the server it queries."""
 
     command: str = ""
-    """A long-running client (a driver) that answers each request with one line. It replaces the commands below."""
+    """A long-running client (a driver). It replaces the shell commands below."""
     proxy: str = ""
-    """The NAME:PORT of a proxy in front of the primary. An extra driver gets it in ONETHRONE_VIA, to test the proxy."""
+    """The `NAME:PORT` of a proxy in front of the primary. An extra driver gets it in `ONETHRONE_VIA`."""
     read_mode: str = ""
     """The system's own name for the consistency level of these reads. The report shows it."""
     committed_reads: bool = False
     """Whether reads return only committed values. If so, `durability` also covers every value that was read."""
     write: str = ""
+    """A shell command that stores `{value}`."""
     read: str = ""
+    """A shell command that prints `{value}` if the server has it, and otherwise nothing."""
     read_all: str = ""
+    """A shell command that prints all values."""
     append: str = ""
-    """Appends `{value}` to the list `{key}` and prints the list; a value of 0 only reads. `linearizable` needs it."""
+    """A shell command that appends `{value}` to the list `{key}`, unless the value is 0, and prints the list."""
     not_written: tuple[int, ...] = ()
     """Exit codes that mean the server rejected the request. After any other failure, the outcome is unknown."""
     port: Port = 7099
-    """A free port on each host's loopback address. The controller uses it to run these commands."""
+    """A free loopback port, on which Onethrone sends its requests to these commands."""
 
 
 class MembershipTable(msgspec.Struct, frozen=True):
-    """The `[membership]` table: commands that list, add and remove members. `Reconfiguration` describes the rest."""
+    """The `[membership]` table: commands that list, add and remove members."""
 
     list: str = ""
+    """Prints the names of the members that this server knows, with `learner` after each non-voter. Required."""
     add: str = ""
+    """Adds a voter. Write `"true"` if a new server joins by itself. Required without `add_learner`."""
     remove: str = ""
+    """Removes a member. Required."""
     add_learner: str = ""
+    """Adds a member that does not vote yet."""
     promote: str = ""
+    """Promotes a learner to a voter. It must exit with 3 until the learner has caught up."""
     start: str = ""
     """The command that runs a newly added server. It replaces the top-level `start`."""
     starts_first: bool = True
+    """False if a new server can start only after `add`."""
     replacement: Literal["add-first", "remove-first"] = "add-first"
+    """The order of a replacement. The alternative is `"remove-first"`."""
     same_host: bool = True
+    """False if a new server cannot reuse a removed server's name or address."""
     removes_leader: bool = True
+    """False if a leader must `step_down` before it is removed."""
     settle_s: Annotated[float, Meta(ge=0, le=3600)] = 0.0
+    """How long the system rejects changes after a start or another change."""
 
 
 class AsStoreTable(msgspec.Struct, frozen=True):
@@ -301,8 +338,9 @@ class SystemFile(msgspec.Struct, frozen=True):
     """The top level of a system file."""
 
     start: str = ""
+    """The command that runs a server in the foreground. It runs again after each kill. Its output is the log."""
     compose: str = ""
-    """A Compose file. Its services replace `start` (see `plugins.compose.system`)."""
+    """A Compose file. Its services replace `start` (`plugins.compose.system`)."""
     members: Texts = ()
     """The Compose services that are members of the cluster, in host order."""
     system: str = ""
@@ -323,37 +361,41 @@ class SystemFile(msgspec.Struct, frozen=True):
     after_start: str = ""
     """Runs after `init` and after every restart. The server counts as started only once it has succeeded."""
     step_down: str = ""
-    """Asks the server on this host to give up its leadership."""
+    """A command that asks this server to give up its leadership. It may run on a follower, and is allowed to fail."""
     step_down_loses_writes: bool = False
     """Whether `step_down` loses writes by design. If so, random schedules leave it out by default."""
     data_dir: str = ""
     """The data directory, relative to the working directory. Disk faults are injected there."""
     log_files: Texts = ()
-    """The server's log files. Their lines are read as if the server had printed them."""
+    """The server's log files. Prefer stdout, because a kill can lose a file's last lines."""
     name: str = ""
-    """Defaults to the name of the file."""
+    """The name of the runs. It defaults to the name of the file."""
     title: str = ""
     """The display name in reports. The version is appended to it."""
     id: str = "{host}"
+    """The main name by which the servers refer to each other."""
     aliases: Texts = ()
     """Other names by which a server appears in logs and status output."""
     epoch_word: Word = "epoch"
+    """The word for an epoch in reports, such as `term`."""
     leader_word: Word = "leader"
+    """The word for the leader in reports."""
     follower_word: Word = "follower"
+    """The word for a follower in reports."""
     user: str = "nobody"
     """The user that runs all commands."""
     ports: tuple[Port, ...] = ()
     """The TCP ports that the servers use to talk to each other."""
     url: str = ""
-    """The connection string that an application gets in ONETHRONE_URL. `{servers}` lists each member's HOST:PORT."""
+    """The connection string that an application gets in `ONETHRONE_URL`. `{servers}` lists each `HOST:PORT`."""
     detect_s: Annotated[float, Meta(gt=0, le=86_400)] = 5.0
     """How many seconds the servers need to detect that their leader has failed."""
     detection_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None
     """The shortest loss of contact that can trigger an election, in seconds. Default: half of `detect_s`."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_DEADLINE_S
-    """The boot deadline: how many seconds a server may take to start."""
+    """How many seconds a server may take to start, and a restarted follower may take to rejoin."""
     lookups: LookupTimes = LookupTimes()
-    """The server's DNS timeout, and how long it caches DNS answers."""
+    """The server's DNS `timeout_s`, and how long it caches answers and failures: `cache_s` and `negative_cache_s`."""
     skew_clock: bool = True
     """False disables the `clock` fault. Use it for a system that requires accurate clocks."""
     survives_power_cut: bool = False
@@ -361,7 +403,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     `data_dir`.
     """
     automatic_handover: bool = False
-    """True if the system moves its leader on purpose, because of priorities or balancing."""
+    """True if priorities or balancing move the leader on purpose. Otherwise, such a handover is a warning."""
     known_limits: tuple[KnownLimit, ...] = ()
     """Gray failures under which the system is known to lose its leader or to stop serving."""
     settings: dict[str, Any] = msgspec.field(default_factory=dict)
@@ -390,7 +432,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     patterns: PatternsTable = PatternsTable()
     imports: ImportsTable = msgspec.field(default_factory=ImportsTable)
     log_format: str = ""
-    """A built-in log format. Its `[patterns]` and `[imports]` are added after those of this file."""
+    """A built-in log format, such as `hashicorp-raft`. Its patterns are added after those of this file."""
     events: dict[str, Any] = msgspec.field(default_factory=dict)
     """The log events that can trigger a fault, as a map from name to `EventLines`."""
     promotion_refused: dict[str, Any] = msgspec.field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""The smallest known failing case of every planted bug, as files, and the page that is made of them.
+"""The smallest known failing case of every planted bug, as files, and the page that lists the bugs.
 
     python -m tests.benchmarks.bug_cases > docs/node/bugs.md      write the page
     python -m tests.benchmarks.bug_cases --save NAME ...          find, shrink and save these bugs, or `all`
@@ -79,7 +79,7 @@ def _size(case: SavedCase) -> tuple[int, ...]:
     return size(Case(case.schedule, (case.seed,), case.parameters))
 
 
-def page(folder: Path) -> str:
+def page() -> str:
     """Render `docs/node/bugs.md`."""
     lines = [
         "# Planted bugs",
@@ -88,36 +88,20 @@ def page(folder: Path) -> str:
         "",
         "These bugs come from real election protocols. You can switch them on in the built-in server, to check that",
         "Onethrone finds them. Use `onethrone simulate --bug NAME`, or `onethrone run --hosts lab:5 --bug NAME`.",
-        "Each bug is a file in `node/bugs` that overrides as little of the server as possible.",
+        "Each bug is a file in `node/bugs`, which also names the reports that it comes from.",
         "",
         "A *rare* bug takes hundreds or thousands of seeds to show up, so a search may miss it.",
         "",
-        "The last two columns give the size of the smallest known failing case, `tests/bugs/NAME.json`. That case",
-        "violates the guarantee with the bug, but not without it. CI runs every case.",
-        "To search for a smaller case and save it, run `python -m tests.benchmarks.bug_cases --save NAME`.",
+        "CI runs each bug's smallest known failing case, `tests/bugs/NAME.json`. To find and save such a case, run",
+        "`python -m tests.benchmarks.bug_cases --save NAME`.",
         "",
-        "| bug | what is wrong | source | guarantee | faults | servers |",
-        "|---|---|---|---|---|---|",
+        "| bug | what is wrong | guarantee |",
+        "|---|---|---|",
     ]
     for name in bugs.names():
         bug = bugs.info(name)
-        cells = [
-            f"`{name}`{' (rare)' if bug.rare else ''}",
-            bug.description,
-            "; ".join(bug.origin),
-            f"`{bug.guarantee}`",
-        ]
-        cells.append(_size_cells(folder, name))
-        lines.append(f"| {' | '.join(cells)} |")
+        lines.append(f"| `{name}`{' (rare)' if bug.rare else ''} | {bug.description} | `{bug.guarantee}` |")
     return "\n".join(lines) + "\n"
-
-
-def _size_cells(folder: Path, name: str) -> str:
-    file = folder / f"{name}.json"
-    if not file.exists():
-        return "- | -"
-    case = cases.load(file)
-    return f"{len(case.schedule.faults)} | {case.servers}"
 
 
 def main() -> int:
@@ -128,7 +112,7 @@ def main() -> int:
     parser.add_argument("--shrink", nargs="+", metavar="NAME", default=[], choices=names, help="shrink further")
     arguments = parser.parse_args()
     if not arguments.save and not arguments.shrink:
-        print(page(CASES), end="")
+        print(page(), end="")
         return 0
     CASES.mkdir(exist_ok=True)
     succeeded = True

@@ -61,7 +61,11 @@ def test_a_plug_in_imports_only_the_plug_ins_that_it_declares(imports: Imports) 
 
 
 def documented_modules() -> list[str]:
-    names = re.findall(r"^\| `([\w.]+)` \| \S", (ROOT / "docs/public-modules.md").read_text(), re.MULTILINE)
+    """The modules in the page's tables, and those in its list by package."""
+    page = (ROOT / "docs/public-modules.md").read_text()
+    names = re.findall(r"^\| `([\w.]+)` \| \S", page, re.MULTILINE)
+    for package, modules in re.findall(r"^- `([\w.]+)`: (.+)", page, re.MULTILINE):
+        names += [f"{package}.{module}" for module in re.findall(r"`([^`]+)`", modules)]
     return [f"onethrone.{name.removeprefix('onethrone.')}" for name in names]
 
 

@@ -10,12 +10,13 @@ import inspect
 import itertools
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
 
 from onethrone.checker import catalog
 from onethrone.checker.loading import gap_rules
+from onethrone.checker.model.replication import Replication
 from onethrone.checker.text.vocabulary import ZAB
 from onethrone.extension import Declaration, installed
 from onethrone.harness import Option
@@ -35,10 +36,31 @@ from onethrone.plugins.applications.nemesis.client_scenarios import CLIENT_BASIC
 from onethrone.plugins.compose import knowledge
 from onethrone.plugins.kubernetes.nemesis.pod_scenarios import POD_SCENARIOS
 from onethrone.plugins.leases.systems import stores
+from onethrone.plugins.system_files import patterns
 from onethrone.plugins.system_files.catalog import descriptions
+from onethrone.plugins.system_files.in_force import InForceAnswer
+from onethrone.plugins.system_files.tables import (
+    ClientsTable,
+    ImportsTable,
+    MembershipTable,
+    PatternsTable,
+    ServiceTable,
+    SystemFile,
+)
 from tests.support.paths import ROOT
 
-NAMES = ("architecture", "commands", "faults", "checking", "plans", "scenarios", "schedules", "systems", "warnings")
+NAMES = (
+    "architecture",
+    "checking",
+    "commands",
+    "faults",
+    "plans",
+    "scenarios",
+    "schedules",
+    "system-files",
+    "systems",
+    "warnings",
+)
 PAGES = {name: ROOT / f"docs/{name}.md" for name in NAMES}
 WHEN_FIELDS = {
     "event": "the event to wait for",
@@ -48,6 +70,15 @@ WHEN_FIELDS = {
     "within_s": "how many seconds to wait for the event, counted from `at`",
     "blocks": "with `true`, the rest of the schedule waits for the event too",
 }
+SYSTEM_FILE_SECTIONS = (
+    *("as_store", "assumed", "clients", "delayed_replicas", "events", "exits", "files", "guarantees", "imports"),
+    *("in_force", "learners", "lowest_thresholds", "membership", "oldest_releases", "own_names", "patterns", "peers"),
+    *("poll", "programs", "promotion_refused", "refusals", "replication", "services", "settings", "shortest_timeouts"),
+    *("snapshot_writes", "stored", "thresholds_since", "witnesses"),
+)
+"""The top-level keys of a system file that docs/system-files.md explains in its text, so they need no row."""
+INTERNAL_REPLICATION_KEYS = ("uneven_settings", "marker_type", "marker_name")
+"""The fields of `Replication` that only Onethrone sets."""
 
 Row = tuple[str, ...]
 
@@ -86,10 +117,21 @@ def tables() -> dict[str, list[Row]]:
             )
             for code, kind in catalog.violation_types().items()
         ],
-        "| system | oldest supported release | why |": [
-            (system, f"{oldest.product} {oldest.version}", oldest.reason)
+        "| system | oldest supported release |": [
+            (system, ", ".join(f"{oldest.product} {oldest.version}" for oldest in declared))
             for system, declared in oldest_releases_by_system().items()
-            for oldest in declared
+        ],
+        "| system | settings, with their defaults |": list(_system_settings()),
+        "| key of a system file | meaning |": list(_file_keys(SystemFile(), without=SYSTEM_FILE_SECTIONS)),
+        "| key of `[membership]` | meaning |": list(_file_keys(MembershipTable())),
+        "| key of `[services.NAME]` | meaning |": list(_file_keys(ServiceTable())),
+        "| key of `[replication]` | meaning |": list(_file_keys(Replication(), without=INTERNAL_REPLICATION_KEYS)),
+        "| key of `[clients]` | meaning |": list(_file_keys(ClientsTable())),
+        "| key of the JSON object | meaning |": list(_file_keys(InForceAnswer())),
+        "| key of `[patterns]` (captures) | a match means |": list(_pattern_keys(PatternsTable, patterns.FIELDS)),
+        "| key of `[imports]` (captures) | meaning |": [
+            *_pattern_keys(ImportsTable, patterns.IMPORT_FIELDS),
+            *_file_keys(ImportsTable(), without=[*patterns.FIELDS, *patterns.IMPORT_FIELDS]),
         ],
         "| extension point | what it adds | used by |": list(_extension_points()),
         "| plug-in | what it does | needs | extends |": [
@@ -187,8 +229,39 @@ def _plan_keys(table: msgspec.Struct, prefix: str) -> Iterator[Row]:
     flags = {option.flag.key: f" `{Option(name)}`" for name, option in all_options().items()}
     for name, default in _defaults(table).items():
         if not isinstance(default, msgspec.Struct) and name != "system_settings":
-            value = f"{default:g}" if isinstance(default, float) else json.dumps(default)
-            yield f"`{name} = {value}`" if default else f"`{name}`", docs[name] + flags.get(prefix + name, "")
+            yield _with_default(name, default), docs[name] + flags.get(prefix + name, "")
+
+
+def _file_keys(table: msgspec.Struct, without: Collection[str] = ()) -> Iterator[Row]:
+    """Each key of one table of a system file, with its default and its docstring."""
+    docs = _field_docs(type(table))
+    for name, default in msgspec.structs.asdict(table).items():
+        if name not in without:
+            yield _with_default(name, default), docs[name]
+
+
+def _pattern_keys(table: type, captures_by_key: Mapping[str, tuple[str, ...]]) -> Iterator[Row]:
+    """Each key that takes patterns, with the values that they may capture, and its docstring."""
+    docs = _field_docs(table)
+    for name, captures in captures_by_key.items():
+        listed = ", ".join(f"`{capture}`" for capture in captures)
+        yield f"`{name}` ({listed})" if captures else f"`{name}`", docs[name]
+
+
+def _system_settings() -> Iterator[Row]:
+    """The settings of each built-in system, as `--set` takes them."""
+    for system in registry.names():
+        defaults = msgspec.structs.asdict(registry.load(system).Settings())
+        settings = [_with_default(name, default, equals="=") for name, default in defaults.items()]
+        yield f"`{system}`", ", ".join(settings).replace('"', "")
+
+
+def _with_default(name: str, default: object, equals: str = " = ") -> str:
+    """A key as code, followed by its default unless that is empty, zero, false or a table."""
+    if not default or isinstance(default, msgspec.Struct):
+        return f"`{name}`"
+    value = f"{default:g}" if isinstance(default, float) else json.dumps(default)
+    return f"`{name}{equals}{value}`"
 
 
 def _field_docs(struct: type) -> dict[str, str]:

@@ -1,5 +1,5 @@
 # An API and a worker that share a queue in Redis. See docs/applications.md.
-# The Redis servers, the Sentinels and the image are those of the tutorial.
+# The Redis servers, the Sentinels and the image are those of ../orders.
 x-app: &app
   build: ../orders
   image: ${API_IMAGE:-localhost/orders-api}

@@ -1,4 +1,4 @@
-"""A small orders API that stores its data in Redis. It has a bug: see docs/application-tutorial.md.
+"""A small orders API that stores its data in Redis. It has a bug: see docs/applications.md.
 
 POST /orders/REF stores an order, and GET /orders lists all orders.
 """

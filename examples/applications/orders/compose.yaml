@@ -1,4 +1,4 @@
-# An orders API on top of three Redis servers and three Sentinels. See docs/application-tutorial.md.
+# An orders API on top of three Redis servers and three Sentinels. See docs/applications.md.
 # Each container keeps its configuration in a file, so that it remembers a failover after a restart.
 x-redis: &redis
   image: ${REDIS_IMAGE:-redis:7}

@@ -1,4 +1,4 @@
-"""Default runs of the example in docs/applications.md. Run by `make suite NAME=compose`."""
+"""Default runs of the example with a worker in docs/applications.md. Run by `make suite NAME=compose`."""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ def test_the_catalog_holds_safety_and_liveness_and_an_origin_for_each() -> None:
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
-    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE)
+    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page()
 
 
 def test_a_case_is_the_same_after_it_was_written_and_read() -> None:

@@ -55,7 +55,7 @@ def imported(folder: Path, **logs: str) -> Result:
 def test_the_walk_through_shows_the_real_output(tmp_path: Path) -> None:
     logs = {path.stem: path.read_text() for path in sorted((ROOT / "examples/incident").glob("*.log"))}
     lines = imported(tmp_path, **logs).text.splitlines()
-    assert "\n".join(lines[:-1]) in (ROOT / "docs/incident-tutorial.md").read_text()
+    assert "\n".join(lines[:-1]) in (ROOT / "docs/incidents.md").read_text()
 
 
 def test_many_gaps_take_few_lines_and_keep_each_cause(tmp_path: Path) -> None:

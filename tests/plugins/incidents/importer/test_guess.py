@@ -215,6 +215,6 @@ def test_only_the_release_of_an_import_gives_way_to_the_nearest(
 @pytest.mark.slow
 def test_the_walk_through_guesses_the_schedule_that_its_page_shows(tmp_path: Path) -> None:
     run = api.import_logs(*sorted((ROOT / "examples/incident").glob("*.log")), results=tmp_path)
-    page = (ROOT / "docs/incident-tutorial.md").read_text()
+    page = (ROOT / "docs/incidents.md").read_text()
     assert (run.folder / "schedule.toml").read_text() in page
     assert (ROOT / "examples/incident/test_returning_follower.py").read_text().split('"""\n\n')[1] in page

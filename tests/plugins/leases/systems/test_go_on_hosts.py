@@ -1,4 +1,4 @@
-"""The Go examples build, and the tutorial's program passes a default run."""
+"""The Go examples build, and the client-go program passes a default run."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_every_example_builds(programs: Path) -> None:
     assert {path.name for path in programs.iterdir()} == {"client-go", "controller-runtime", "etcd", "redsync"}
 
 
-def test_a_default_run_of_the_tutorials_program_has_failovers_and_no_violation(programs: Path, tmp_path: Path) -> None:
+def test_a_default_run_of_the_client_go_program_has_failovers_and_no_violation(programs: Path, tmp_path: Path) -> None:
     candidate = ["--store", "kubernetes", "--candidate", str(programs / "client-go"), "--lease-time", "5s"]
     process = onethrone("run", *candidate, "--seed", "1", "--results", tmp_path, timeout_s=1200)
     assert process.returncode in (0, 2), process.stdout + process.stderr  # a busy machine can make it inconclusive

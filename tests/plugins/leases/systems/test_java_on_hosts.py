@@ -1,4 +1,4 @@
-"""The Java examples build, and a default run of the tutorial's program tells a buggy Curator from a fixed one."""
+"""The Java examples build, and a default run of the Curator example tells a buggy Curator from a fixed one."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ EXAMPLES = ROOT / "examples/leases/java"
 
 
 def build(example: str, folder: Path, *options: str) -> Path:
-    """Builds a copy of the example in `folder`, as the tutorial does, and returns Maven's output folder."""
+    """Builds a copy of the example in `folder`, as its README does, and returns Maven's output folder."""
     copy = shutil.copytree(EXAMPLES / example, folder / example)
     subprocess.run(["mvn", "--batch-mode", "-q", "-f", copy, "package", *options], check=True, timeout=900)
     return copy / "target"
