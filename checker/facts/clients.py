@@ -110,10 +110,18 @@ def final_invokes(table: Table) -> list[Op]:
 
 def is_final(table: Table, invoke: Op) -> bool:
     """Returns True if an op was invoked while the run was in full recovery or shutting down."""
-    return _phases_by_index(table).at(invoke.index) in ("everyone", "end")
+    phase, _ = _phases_by_index(table).at(invoke.index)
+    return phase in ("everyone", "end")
+
+
+def invoked_at(table: Table, invoke: Op) -> int:
+    """Returns the time of an `invoke`, in ns, but no earlier than the start of the phase in which it was recorded."""
+    _, phase_began = _phases_by_index(table).at(invoke.index)
+    return max(invoke.time, phase_began)
 
 
 @derived
-def _phases_by_index(table: Table) -> StepFunction[str]:
-    """Returns the phase of the run as a function of an op's index, rather than of its time."""
-    return StepFunction([(-FOREVER, ""), *sorted((op.index, op.value.phase) for op in table.ops("phase"))])
+def _phases_by_index(table: Table) -> StepFunction[tuple[str, int]]:
+    """Returns the phase of the run and its start time as a function of an op's index, rather than of its time."""
+    phases = sorted((op.index, (op.value.phase, op.time)) for op in table.ops("phase"))
+    return StepFunction([(-FOREVER, ("", -FOREVER)), *phases])

@@ -125,10 +125,11 @@ def load(table: Table) -> Intervals:
     """Returns the times at which writers were active: from their first op on, except in pauses for final reads."""
     if not (ops := _ops(table)):
         return Intervals()
-    breaks = [
-        (read.time, next((op.time for op in _from(ops, read.index) if op.type == "invoke"), FOREVER))
-        for read in clients.final_invokes(table)
-    ]
+    breaks = []
+    for read in clients.final_invokes(table):
+        resumed_at = next((op.time for op in _from(ops, read.index) if op.type == "invoke"), FOREVER)
+        # A read that is dated before its phase must not hide the outages of earlier phases.
+        breaks.append((clients.invoked_at(table, read), resumed_at))
     return Intervals([(min(map(_time, ops)), FOREVER)]) - Intervals(breaks)
 
 

@@ -199,7 +199,9 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
         period = next((period for period in reversed(periods) if period.since < ended), None)
         if period is None or period.until < began:
             were_clients_isolated = table.when("no-clients").may.overlapping(began, ended)
-            if not were_clients_isolated and not writes.load(table).touches(began, ended):
+            # A write that was already sent can still be acknowledged after the writers have paused.
+            were_writers_active = (writes.load(table) | served).overlapping(began, ended)
+            if not were_clients_isolated and not were_writers_active:
                 yield reason, (began, ended)
             continue
         since = max(period.since, min(period.until, ended) - recent_ns(table.run))

@@ -80,6 +80,7 @@ def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) ->
         pytest.param("servers", 30008, id="a leader sees a later epoch only after it has resumed"),
         pytest.param("servers", 30093, id="no voter of a group ever runs"),
         pytest.param("servers", 7000291, id="a start is dated after its own exit"),
+        pytest.param("servers", 8000510, id="a final read is dated before its phase"),
         pytest.param("members", 55, id="servers wait for a CPU around a standstill"),
         pytest.param("members", 82, id="a read is dated after the end"),
         pytest.param("members", 462, id="the first start of a spare is lost"),
@@ -93,6 +94,7 @@ def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) ->
         pytest.param("members", 41171, id="an added server joins and exits before all voters list it"),
         pytest.param("members", 41188, id="a removed server exits while it is being added back"),
         pytest.param("members", 53192, id="an exit is dated before its server rejoined"),
+        pytest.param("members", 7000183, id="a voter is killed during a removal, and the ok precedes the invoke"),
         pytest.param("members", 8000229, id="a disk reading arrives after the request to empty that disk"),
         pytest.param("recoveries", 146, id="the host of an observer has a problem"),
         pytest.param(

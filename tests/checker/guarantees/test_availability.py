@@ -314,5 +314,12 @@ def test_clients_that_stopped_for_the_final_reads_of_a_checkpoint_leave_no_gap(t
     assert outcome(builder, tmp_path) == ("passed", [])
 
 
+def test_a_final_read_that_is_dated_before_its_phase_hides_no_outage(tmp_path: Path) -> None:
+    builder = refusing()
+    read = next(op for op in builder.ops if op.f == "read-all")
+    read.time = 5 * 10**9
+    assert outcome(builder, tmp_path) == ("failed", [])
+
+
 def test_a_short_timeout_does_not_make_a_hiccup_a_missing_recovery(tmp_path: Path) -> None:
     assert outcome(refuse(serving(client_timeout_s=0.1), [39.92]), tmp_path) == ("passed", [])

@@ -380,13 +380,13 @@ def _unserved(case: Case, reading: str) -> Iterator[Tick]:
 
 
 def _pauses_for_final_reads(case: Case) -> Iterator[Span]:
-    """From each read of all values in full recovery until the next attempt to write."""
+    """From each read of all values in full recovery until the next attempt to write, but not before that phase."""
     invokes = [op for op in case.clients if op["type"] == "invoke"]
     for read in (op for op in invokes if op["f"] == "read-all"):
-        phases = [op["value"]["phase"] for op in case.those("phase") if op["index"] < read["index"]]
-        if phases and phases[-1] in ("everyone", "all", "end"):
+        phases = [op for op in case.file if op["f"] == "phase" and op["index"] < read["index"]]
+        if phases and phases[-1]["value"]["phase"] in ("everyone", "all", "end"):
             writes = (op["time"] for op in invokes if op["f"] in ATTEMPTS and op["index"] > read["index"])
-            yield read["time"], next(writes, inf)
+            yield max(read["time"], phases[-1]["time"]), next(writes, inf)
 
 
 def _handovers(case: Case) -> Iterator[int]:

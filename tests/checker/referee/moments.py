@@ -257,7 +257,10 @@ def expected(case: Case, facts: Facts, may: Facts, members: Members) -> Majority
     ignored |= {fact for fact in facts if fact[0] in ("degraded", "clock", "disk") and "known_limits" not in case.run}
     found = majority(case, facts - ignored, members)
     changes_quorum = members.voters != members.sure_voters - members.joining
-    if not found and not any(fact[0] in ("down", "paused", *GRAY, *OF_LINKS) for fact in facts) and changes_quorum:
+    has_faults = any(fact[0] in ("down", "paused", *GRAY, *OF_LINKS) for fact in facts)
+    # A voter's own report of its exit is certain, even if the nemesis has not confirmed the step that killed it.
+    is_held_down = any(has(facts, host, "stopped") and not has(may, host, "crashed") for host in members.decided)
+    if not found and changes_quorum and not (has_faults or is_held_down):
         return Majority(members.decided, frozenset(), frozenset())
     return found and Majority(
         found.hosts & members.decided, frozenset(), found.lingering - members.decided, _among(found, members.decided)
