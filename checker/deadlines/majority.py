@@ -69,8 +69,8 @@ RULES = (
         applies_to=MajorityGap,
         effect="splits",
         label=lambda table: conditions(table, "sure").at(table.started_at).no_majority_label,
-        when="Faults and booting servers leave no [healthy majority](#the-healthy-majority). If a crash or a pending "
-        "membership change is the cause, that is an uncertainty.",
+        when="Faults and booting servers leave no [healthy majority](#the-healthy-majority). If only a crash or a "
+        "pending membership change is the cause, that is an uncertainty.",
         allowance=lambda table, gap: gap.outside(where(gap.expected(table))),
         uncertainty=lambda table, gap: gap.outside(where(gap.certain(table))),
     ),

@@ -45,5 +45,5 @@ def _mark_kubernetes_files(inputs: Inputs, plan: InputFile) -> None:
         return inputs.file_item(Path(path)).marker
 
     table |= {key: left_out.map_texts(table[key], marked) for key in (*FILE_KEYS, "directory") if key in table}
-    for key in ("context", "allowed_cluster", "allowed_context", "pull_secret"):  # they name the sender's cluster
+    for key in ("context", "allowed_cluster", "pull_secret"):  # they name the sender's cluster
         table.pop(key, None)

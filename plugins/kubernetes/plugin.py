@@ -78,11 +78,7 @@ _TRUST = KeyTrust(
         "kubernetes.namespace": "faults are injected into the pods that already run in this namespace",
         "kubernetes.members": "faults are injected into these pods",
     },
-    consent=(
-        "kubernetes.allowed_cluster",
-        "kubernetes.allowed_context",  # it allows nothing any more, but the seals of release 0.6 cover it
-        "kubernetes.allow_writes",
-    ),
+    consent=("kubernetes.allowed_cluster", "kubernetes.allow_writes"),
 )
 
 

@@ -217,12 +217,6 @@ def _campaign_planning() -> CampaignPlanning:
     return LeaseCampaigns()
 
 
-def _candidate_traits() -> object:
-    from onethrone.plugins.leases.systems.parts import CandidateTraits
-
-    return CandidateTraits
-
-
 PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
@@ -231,7 +225,6 @@ PLUGIN = Plugin(
     extends=("bisect", "failover_times", "known_bugs"),
     campaigns=(Campaigning(planning=_campaign_planning, election=_election_counting),),
     offers=(
-        Offer("onethrone.systems", "CandidateTraits", _candidate_traits),
         Offer("onethrone list", "stores", _store_list),
         Offer("known_bugs", "leases", _known_bugs),
         Offer("onethrone system", "leases", _file_kind),

@@ -27,7 +27,7 @@ def short_plan(document: Document, path: str) -> str:
     keys, tables = dict(document), []
     if len(keys["targets"]) == 1:
         tables = ["", "[hosts]", *_lines(keys.pop("hosts")), "", "[[targets]]", *_lines(keys.pop("targets")[0])]
-    heading = f"# Run it with `onethrone campaign {json.dumps(path)[1:-1]}`. See docs/campaigns.md for all keys."
+    heading = f"# Run it with `onethrone campaign {json.dumps(path)[1:-1]}`. docs/campaigns.md has more keys."
     return "\n".join([heading, *_lines(keys), *tables, ""])
 
 
@@ -112,6 +112,8 @@ max_notification_interval_ms = 1000
 # [[targets]]
 # system = "zookeeper"                                        # a real system; see docs/systems.md
 # applications = [{{ file = "shop.toml" }}]                   # your application; see docs/applications.md
+# known_limits = [{{ type = "partition", shape = "deaf" }}]     # gray failures whose outages are only warnings
+# plugins = []                                                # installed plug-ins that nothing else names
 # limit_s = 600.0                                             # the length of its runs; overrides [time] limit_s
 
 [time]                        # timing of each run

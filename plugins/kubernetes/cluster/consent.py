@@ -27,7 +27,7 @@ def on_context(table: KubernetesPlan, context: str | None) -> KubernetesPlan:
     """
     if not (context and table.enabled):
         return table
-    return msgspec.structs.replace(table, context=context, allowed_cluster=_cluster_uid(context), allowed_context="")
+    return msgspec.structs.replace(table, context=context, allowed_cluster=_cluster_uid(context))
 
 
 def check_cluster(table: KubernetesPlan) -> None:

@@ -53,8 +53,6 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
     allowed_cluster: str = ""
     """The cluster on which you allow faults: the UID of its namespace kube-system. A run starts only if `context` leads
     to that cluster."""
-    allowed_context: str = ""
-    """Ignored, because a name does not identify a cluster. Runs of release 0.6 have this key."""
     manifests: tuple[str, ...] = ()
     """The files or folders with manifests to install in a fresh namespace."""
     chart: str = ""
@@ -127,7 +125,7 @@ class KubernetesPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
     def without_cluster(self) -> KubernetesPlan:
         """Returns the table without the keys that choose and allow a cluster."""
-        return msgspec.structs.replace(self, context="", allowed_cluster="", allowed_context="")
+        return msgspec.structs.replace(self, context="", allowed_cluster="")
 
     def with_paths(self, folder: Path) -> KubernetesPlan:
         """Returns the table with its paths resolved against `folder`. A chart in a repository keeps its name."""

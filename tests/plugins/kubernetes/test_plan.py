@@ -111,7 +111,7 @@ def test_mistakes_are_explained(old: str, new: str, error: str) -> None:
     ],
 )
 def test_commands_refuse_before_contacting_the_cluster(command: str, error: str) -> None:
-    write_plan(MANIFESTS, 'namespace = "shop"\nallowed_context = "mine"')  # a name alone allows nothing
+    write_plan(MANIFESTS, 'namespace = "shop"')
     assert error in onethrone(*command.split(), "project/k8s.toml").expect(254).stderr
     assert not Path("requests").read_text()
 
