@@ -225,14 +225,12 @@ class ReportedError:
             mismatch", which reports turn into "3 digest mismatches".
         line: The line as the server wrote it. Truncate it if it may be long.
         count: How many times it occurred.
-        is_ours: True if the error says that Onethrone itself killed the server. That makes the run inconclusive.
     """
 
     at: HostTime | None
     signature: str
     line: str
     count: int = 1
-    is_ours: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ Such a program cannot import this module, so it has its own copies of these cons
 from __future__ import annotations
 
 LOG_MAX = 256 << 20
-"""The size of a log, in bytes, at which a supervisor kills a server, so that its log cannot fill the disk."""
+"""The size of a log, in bytes, from which a supervisor may drop the server's output."""
 PREFIX = "onethrone> "
 """Starts what the supervisor itself adds to the server's log. It is never quoted as the server's output."""
 OWN_ERRORS = "onethrone-errors.log"

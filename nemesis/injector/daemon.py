@@ -244,13 +244,14 @@ class Daemon:
             self.notify("cpu-wait", **report)
 
     def _restart_servers(self) -> None:
-        """Looks periodically for exited servers and children, runs health checks, and does due restarts."""
+        """Looks periodically for exited servers and children, checks health and log sizes, and does due restarts."""
         is_idle = bool(self.host.servers) and all(server.is_idle for server in self.host.servers.values())
         self._next_period(IDLE_PERIOD_S if is_idle else RESTART_PERIOD_S, self._restart_servers)
         self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
             server.check_health()
             server.check_children()
+            server.check_log_size()
             if server.should_run and server.restart_at is not None and server.restart_at <= time.monotonic():
                 self._drive(self.operations.restart(server), lambda verified: None)
 

@@ -19,8 +19,8 @@ Design:
 1.  All mounts are in the launcher's own namespace, so they disappear with the last process, however that ends.
 2.  The image is not trusted. Its symlinks are resolved inside the image, and its device nodes do not work.
 3.  The container's output is a pipe, as in Docker; otherwise `echo > /dev/stdout` would truncate the log. Faults do not
-    affect the process that drains the pipe. A terminal is passed through unchanged. Output beyond LOG_BYTES_MAX is
-    dropped. Long before that, `Flood` drops repeated lines, so that a server that logs in a loop stays below the limit.
+    affect the process that drains the pipe. A terminal is passed through unchanged. `Flood` drops repeated lines, so
+    that a server that logs in a loop stays below the size at which the injector kills it.
 4.  A program that is missing from the image gives exit status 127 or 126. Any other failure to start is Onethrone's.
 5.  A command that was started with `exec` dies with its caller, and with the container.
 6.  A container sees what it would see in Docker. docs/compose.md lists the main differences, and
@@ -59,11 +59,6 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LINKS_MAX = 40
 FILE_BYTES_MAX = 16 << 20
 """Maximum number of bytes that are read from one file of the image."""
-LOG_BYTES_MAX = 260 << 20
-"""The limit on a log's size. It is a little more than the size at which a server is killed.
-
-That size is `commands_on_host.LOG_MAX`. Supporting services are never killed, so they need this limit.
-"""
 FLOOD_BYTES = 8 << 20
 """The log size above which lines that repeat too often are dropped."""
 REPEATS_MAX, REPEATS_PERIOD_S = 500, 10.0
@@ -857,7 +852,7 @@ class Flood:
 
 
 def copy_output(base: str, argv: Sequence[str]) -> int:
-    """Copies the container's output from standard input to the log, dropping floods and anything over the size limit.
+    """Copies the container's output from standard input to the log, dropping floods.
 
     It keeps draining the pipe even if the log cannot be written, so that the container never blocks.
     """
@@ -865,7 +860,8 @@ def copy_output(base: str, argv: Sequence[str]) -> int:
     while is_open:
         chunk, size = os.read(0, CHUNK_BYTES), os.fstat(1).st_size
         is_open = bool(chunk)
-        chunk = (flood.thinned(chunk) if size > FLOOD_BYTES else chunk)[: max(0, LOG_BYTES_MAX - size)]
+        if size > FLOOD_BYTES:
+            chunk = flood.thinned(chunk)
         with contextlib.suppress(OSError):
             while chunk:
                 chunk = chunk[os.write(1, chunk) :]

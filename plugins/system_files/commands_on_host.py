@@ -14,7 +14,6 @@ lines, each after PREFIX:
     {"failed": "ready", "code": 1, "output": "..."}        a command failed, or keeps failing
     {"answer": "...", "at_s": 12.3, "took_s": 0.01}        the output of `poll`; null if it was too slow or too long
     {"tick_s": 4}                                          time has passed, and other servers may have named themselves
-    {"ended": "..."}                                       why this program killed the server
 
 The rules:
 
@@ -24,8 +23,7 @@ The rules:
 3.  Faults hit this program and every process that `start` has started, including daemons. They spare the other
     processes of this program, which are marked as helpers (`nemesis.injector.server.process_tree`). No daemon
     outlives the server.
-4.  A server is killed if its log exceeds LOG_MAX bytes. The answers to polls count, too.
-5.  If the server has a container, the image's programs run in there (`container_on_host.Setup.shell`), as its user.
+4.  If the server has a container, the image's programs run in there (`container_on_host.Setup.shell`), as its user.
     Any other program runs on the host as root, because only root can enter the container. The container can write
     to the working directory. So that directory is not used as HOME, and links that lead out of it are not followed.
 """
@@ -56,10 +54,6 @@ if TYPE_CHECKING:
 PREFIX = "onethrone> "
 OUTPUT_MAX = 64 << 10
 """Maximum number of bytes that a short command may print."""
-LOG_MAX = 256 << 20
-"""Maximum size of the server's log in bytes. The server is killed if its log grows larger."""
-LOG_PERIOD_S = 0.25
-"""Seconds between checks of the log's size."""
 POLL_DEADLINE_S = 5.0
 """Maximum number of seconds that `poll` and `ready` may take."""
 REPEATS_LOGGED, REPEAT_S = 3, 1.0
@@ -650,27 +644,15 @@ def stop_others() -> None:
 
 
 def supervise(server: subprocess.Popen[bytes]) -> None:
-    """Waits until the server exits, and sets its `returncode`. Kills the server if its log exceeds LOG_MAX bytes.
+    """Waits until the server exits, and sets its `returncode`.
 
     Meanwhile it reaps the adopted daemons that exit, because the server may be waiting for them to disappear. Our other
     threads wait for their own children.
     """
-    threading.Thread(target=_limit_log, args=(server,), daemon=True).start()
     while server.returncode is None:
         pid, status = os.waitpid(-1, WAIT_NOT_THREAD)
         if pid == server.pid:
             server.returncode = os.waitstatus_to_exitcode(status)
-
-
-def _limit_log(server: subprocess.Popen[bytes]) -> None:
-    """Kills the server once its log exceeds LOG_MAX bytes. Returns when the server has exited or was killed."""
-    while server.returncode is None:
-        if os.fstat(1).st_size > LOG_MAX:
-            log_event(ended=f"its log, including the poll output, exceeded Onethrone's limit of {LOG_MAX >> 20} MB")
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(server.pid, signal.SIGKILL)  # `server.kill` might reap it behind the back of `supervise`
-            return
-        time.sleep(LOG_PERIOD_S)
 
 
 def start(commands: Commands, wrappers: tuple[str, ...]) -> subprocess.Popen[bytes]:

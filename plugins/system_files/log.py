@@ -268,8 +268,6 @@ class PatternLogParser:
             yield from self._errors.report(WHEN_READ, signature, f"{signature}, exit code {event['code']}: {output}")
         elif "ready" in event and not self._started:  # an attached server repeats this event
             yield from self._start(WHEN_READ)
-        elif "ended" in event:
-            yield ReportedError(WHEN_READ, event["ended"], event["ended"], is_ours=True)
         if event.get("tick_s", 0) >= TICKS_S[-1]:
             self._all_named = True
         if event.keys() & {"started", "ready", "tick_s"}:

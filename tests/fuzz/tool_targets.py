@@ -181,7 +181,6 @@ _EVENTS = b"""{"started": 4711}
 {"answer": "follows n2", "at_s": 34.3, "took_s": 0.01}
 {"answer": "{\\"role\\": \\"leader\\", \\"id\\": 1, \\"term\\": 3, \\"uuid\\": \\"5f3a\\"}", "at_s": 35, "took_s": 0}
 {"tick_s": 16}
-{"ended": "it hung"}
 """
 _SENTINEL = rb"""start = "exec redis-sentinel sentinel.conf {flags}"
 id = "000000000000000000000000000000000000000{sid}"

@@ -81,6 +81,8 @@ _EVENT_ERRORS = {
     **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed", "line-failed"), "{fault}: {error}"),
     "reader-failed": "the program that reads the server's output exited with code {code}; see the server's log",
     "syncs-failed": "the process that intercepts disk syncs exited with code {code}, so the server was killed",
+    "log-full": "Onethrone killed the server, because its log grew beyond {limit_gb} GB. "
+    "Look for a loop at the end of the log, or make the server log less",
     "filter-failed": "Onethrone's seccomp filter may have caused the server to exit with EINTR: {error}. "
     "Use --faults to exclude disk-slow, disk-failing and power-cut",
     "container-failed": "cannot start the container: {error}",
@@ -136,8 +138,6 @@ class Intake:
         """For each affected host, how Onethrone's instrumentation has changed its server's behavior."""
         self.last_errors: dict[str, str] = {}
         """By host, the last error that its server has reported."""
-        self._killed: set[str] = set()
-        """The hosts whose servers Onethrone killed for exceeding one of its limits."""
         self.refusal: UsageError | None = None
         """An error about the first sign that this program cannot be checked at all, such as buffered output."""
         self.shutdown_ns: int | None = None
@@ -275,12 +275,6 @@ class Intake:
             return "stored", report.value(self.sid_by_identity), HostTime()
         if isinstance(report, ReportedError):
             self.last_errors[host] = report.line
-            if report.is_ours:
-                self._killed.add(host)
-                self.disturbed[host] = (
-                    f"Onethrone killed the server on {host}, because {report.line}; make the server log less"
-                )
-                self._monitor.log(self.disturbed[host])
             value = {"signature": report.signature, "line": report.line}
             return "a logged error has no timestamp" if report.at is None else ("complaint", value, report.at)
         return self._plain_op(host, report)
@@ -385,7 +379,7 @@ class Intake:
             self.fail(host, f"could not record the injector event {name!r} in the history: {reason}")
         elif name == "child-exited":
             self._monitor.log(f"{host}: a child process of the server {msgspec.convert(value, Stopped).describe()}")
-        elif name == "stopped" and not value.get("asked") and host not in (*self._monitor.contenders, *self._killed):
+        elif name == "stopped" and not value.get("asked") and host not in self._monitor.contenders:
             stopped = msgspec.convert(value, Stopped)
             details = "".join(f": {line!r}" for line in stopped.last_lines[:1] if not stopped.is_sigkill)
             if stopped.permitted_by:

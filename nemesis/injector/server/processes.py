@@ -26,6 +26,7 @@ The rules:
 9.  A sandbox decides how its server is stopped (`nemesis.injector.sandbox`). If the sandbox itself fails to
     start, that is not blamed on the server.
 10. The death of a serving child is reported (`nemesis.injector.server.children`), unless we are stopping the server.
+11. A server whose log exceeds LOG_MAX_BYTES is killed for good, so that it cannot fill the host's disk.
 """
 
 from __future__ import annotations
@@ -58,6 +59,8 @@ BRIEF_LIFE_S, BRIEF_LIVES = 5.0, 20
 RESTART_MAX_S = 15.0
 DESIGNED_RESTART_S = 1.0
 """Seconds between an exit by design and the next start."""
+LOG_MAX_BYTES = 1 << 30
+"""Generous, because the kill ends the run. A ZooKeeper server that retried in a loop once logged 757 MB in a run."""
 SURVIVED = "process %d survived SIGKILL (it may be in uninterruptible sleep)"
 TRACER_S = 0.1
 """Maximum seconds to wait for a tracer to pass on a SIGCONT, before we send another."""
@@ -368,6 +371,16 @@ class ServerProcess:
         if self._children is not None and not self.requested_stop:
             self._report_children(self._children.poll())
 
+    def check_log_size(self) -> None:
+        """Sends `log-full`, and kills the server, if its log is too large. Call this several times a second."""
+        if self.is_external or self.proc is None or self.requested_stop:
+            return
+        if max(_size(self.definition["stdout"]), _size(self.definition["stderr"])) > LOG_MAX_BYTES:
+            self.notify("log-full", server=self.name, limit_gb=LOG_MAX_BYTES >> 30)
+            self.should_run = False
+            self.requested_stop = "kill"
+            self.signal_all(signal.SIGKILL)
+
     def _close_children(self, was_asked: bool) -> None:
         """Stops watching the children of the exited server.
 
@@ -598,6 +611,13 @@ class ServerProcess:
             self._children = Children(tree, definition)
         if self.health is not None:
             self.health.on_start()
+
+
+def _size(path: str) -> int:
+    try:
+        return os.path.getsize(path)
+    except OSError:  # a server may delete its own log
+        return 0
 
 
 def resume_tree(

@@ -72,7 +72,9 @@ READS_MAX = 64
 """Maximum number of consecutive reads of one file, before the other files get their turn."""
 BACKLOG_MAX = 72 << 10
 """An upper limit on the bytes that a terminal holds before its writer blocks. Measured on Linux: 15 to 22 KB."""
-RECORDS_MAX = common.LOG_MAX + (64 << 20)
+LOG_MAX = 256 << 20
+"""The size of the log in bytes above which the candidate's output is dropped."""
+RECORDS_MAX = LOG_MAX + (64 << 20)
 """The size of the log in bytes above which even our own records are dropped."""
 UNREADABLE_MAX = 100
 """Maximum number of malformed lines that are recorded."""
@@ -606,11 +608,11 @@ class CandidateReader:
 
         A line that looks like a record is indented.
         """
-        if self._size <= common.LOG_MAX:
+        if self._size <= LOG_MAX:
             text = line.rstrip(b"\r").decode("utf-8", "replace")
             self._append(f" {text}" if text.startswith(common.PREFIX) else text)
-            if self._size > common.LOG_MAX:
-                self._record(error=f"the log exceeds {common.LOG_MAX >> 20} MB, so further output is discarded")
+            if self._size > LOG_MAX:
+                self._record(error=f"the log exceeds {LOG_MAX >> 20} MB, so further output is discarded")
 
     def _record(self, **fields: Any) -> None:
         """Queues the fields for the log as one of our own JSON records, unless the log exceeds RECORDS_MAX."""

@@ -155,14 +155,6 @@ def test_reopening_stdout_does_not_empty_the_log(tmp_path: Path) -> None:
     assert installed(tmp_path).shell("echo first; gosu app sh -c 'echo second > /dev/stderr'") == "first\nsecond"
 
 
-def test_a_flood_of_output_is_dropped_and_the_container_goes_on(tmp_path: Path) -> None:
-    thing = installed(tmp_path)
-    (log := thing.folder / "server.log").touch()
-    os.truncate(log, container_on_host.LOG_BYTES_MAX - 10)
-    assert thing.start("head", "-c", "1000000", "/dev/zero").wait(DEADLINE_S) == 0
-    assert log.stat().st_size == container_on_host.LOG_BYTES_MAX
-
-
 def test_a_long_log_loses_the_lines_of_a_loop_and_keeps_the_rare_ones(tmp_path: Path) -> None:
     thing, loop = installed(tmp_path), "seq 20000 | sed 's/^/try /'"
     script = f"{loop}; echo leading; {loop}; printf end"

@@ -137,14 +137,6 @@ def test_equal_answers_are_logged_rarely_until_the_answer_or_the_log_changes() -
     assert times_s[3] - times_s[0] > commands_on_host.REPEAT_S - 0.1
 
 
-def test_a_server_that_prints_without_end_is_killed() -> None:
-    with running(sys.executable, "truncate -s 257M /dev/stdout; sleep 1000") as server:
-        assert server.process.wait(30) == 128 + signal.SIGKILL
-        with (server.folder / "server.log").open("rb") as log:
-            log.seek(-200, os.SEEK_END)
-            assert b"limit of 256 MB" in log.read()
-
-
 def test_clients_write_and_read_with_commands(python: str) -> None:
     address, port = f"{network()}.1", 7099
     commands = {
@@ -236,5 +228,5 @@ def test_stopping_the_clients_while_they_start_is_no_crash_of_ours() -> None:
 
 
 def test_it_follows_the_conventions_for_supervisors() -> None:
-    for name in ("LOG_MAX", "PREFIX", "OWN_ERRORS"):
+    for name in ("PREFIX", "OWN_ERRORS"):
         assert getattr(commands_on_host, name) == getattr(supervisors, name)

@@ -39,7 +39,6 @@ from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.faults import When
 from onethrone.nemesis.injector.daemon import timestamps
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
-from tests.support.paths import ROOT
 
 HOSTS = ("n1", "n2", "n3")
 
@@ -546,13 +545,12 @@ def test_a_snapshot_counts_once_the_cluster_has_formed(tmp_path: Path) -> None:
     assert (hosts.end().snapshots, [op.process for op in hosts.ops("snapshot")]) == (1, ["n2"])
 
 
-@pytest.mark.needs_plugins
 def test_the_verdict_says_that_our_limit_on_a_log_killed_the_server(tmp_path: Path) -> None:
-    hosts = LocalHosts(tmp_path, str(ROOT / "tests/journeys/usurper.toml"))
-    hosts.write("n1", b'onethrone> {"started": 1, "held": false}\n', b'onethrone> {"ended": "its log is too long"}\n')
+    hosts = LocalHosts(tmp_path)
     hosts.listen()
     hosts.injector("n1").clock.add_message(now := NOW(), now)
-    hosts.intake.on_event("n1", {"event": "stopped", "host_time": now, "code": 137, "asked": False})
+    hosts.intake.on_event("n1", {"event": "log-full", "host_time": now, "limit_gb": 1})
+    hosts.intake.on_event("n1", {"event": "stopped", "host_time": now, "how": "signal", "code": 9, "asked": "kill"})
     verdict = hosts.end()
     assert (verdict.valid, verdict.violations) == ("unknown", [])
-    assert "Onethrone killed the server on n1, because its log is too long" in verdict.headline
+    assert "Onethrone killed the server, because its log grew beyond 1 GB" in verdict.headline

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,7 @@ import pytest
 
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.server import children, sockets
-from onethrone.nemesis.injector.server.processes import ServerProcess, check_definition
+from onethrone.nemesis.injector.server.processes import LOG_MAX_BYTES, ServerProcess, check_definition
 from tests.support.injectors import wait_for
 
 DESIGNS = [
@@ -182,3 +183,23 @@ def test_a_child_that_begins_to_listen_late_in_its_life_is_watched(
     finally:
         list(server.end("kill"))
     assert "child-exited" in events
+
+
+@pytest.mark.parametrize(("size", "expected"), [(LOG_MAX_BYTES, []), (LOG_MAX_BYTES + 1, ["log-full", "stopped"])])
+def test_a_server_is_killed_for_good_once_its_log_is_too_large(tmp_path: Path, size: int, expected: list[str]) -> None:
+    log, events = tmp_path / "server.log", []
+    definition = {"argv": ["sleep", "600"], "stdout": str(log), "restart": "always"}
+    server = ServerProcess(str(tmp_path), check_definition(definition), lambda name, **_: events.append(name))
+    list(server.start())
+    os.truncate(log, size)
+
+    def has_settled() -> bool:
+        server.check_log_size()
+        server.reap()
+        return not server.requested_stop
+
+    try:
+        wait_for(has_settled, "no kill is under way")
+        assert (events, server.should_run) == (expected, not expected)
+    finally:
+        server.release()
