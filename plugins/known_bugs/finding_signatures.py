@@ -19,7 +19,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
-from itertools import pairwise
+from itertools import pairwise, permutations
 from typing import Any, NamedTuple
 
 from onethrone.checker.model.results import ViolationRecord
@@ -260,6 +260,34 @@ def _backoff_s(fault: InjectedFault, host: str) -> float:
     silent_ms = _host_evidence(fault.stop_evidence, host).get("silent_ms")
     waits_ms = silent_ms.values() if isinstance(silent_ms, dict) else ()
     return max((wait_ms / 1000 for wait_ms in waits_ms if isinstance(wait_ms, int)), default=0)
+
+
+def counts_misdelivered_vote(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if two servers won one term while their addresses were swapped, or their logs diverged then."""
+    if violation.code == "two-leaders":
+        return _swap_behind(violation, run) is not None
+    acknowledged = run.lost_write_times(violation)
+    if not acknowledged or not violation.numbers.get("diverged"):
+        return False
+    for split in run.violations("two-leaders"):
+        swap = _swap_behind(split, run)
+        # The two leaders' entries can only be committed once the names are correct again.
+        if swap and split.time - SLACK_NS <= min(acknowledged) <= run.timeline.until(swap) + JUST_AFTER_NS:
+            return True
+    return False
+
+
+def _swap_behind(two_leaders: ViolationRecord, run: SignatureEvidence) -> InjectedFault | None:
+    """Returns the fault that made each of the two leaders resolve the other's name to itself, if there is one."""
+    for fault in run.faults_during(two_leaders.time - SLACK_NS, two_leaders.time):
+        wrong_names = [effect["names"] for effect in fault.effects if "names" in effect]
+        are_confused = all(
+            any(peer in names.get(host, ()) for names in wrong_names)
+            for host, peer in permutations(two_leaders.servers, 2)
+        )
+        if fault.parameters.get("address") == "swap" and are_confused:
+            return fault
+    return None
 
 
 def logs_out_of_order(run: SignatureEvidence) -> bool:

@@ -177,6 +177,13 @@ FINDINGS = (
     KnownBug(
         "etcd", "etcd 3.5 waits on dead connections after a partition", signatures.waits_for_tcp_retry, since="3.5"
     ),
+    KnownBug(
+        "etcd",
+        "etcd elects two leaders in a term after two members swap addresses",
+        signatures.counts_misdelivered_vote,
+        ("3.4.32", "3.5.14"),
+        "https://github.com/etcd-io/etcd/pull/17078",
+    ),
     KnownBug("nats", "NATS 2.9.10 elects two leaders in a term", signatures.votes_before_storing, ("2.10.12",)),
     KnownBug(
         "nats",

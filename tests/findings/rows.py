@@ -87,6 +87,11 @@ def reused_timeline(run: Run) -> bool:
     return run.logged(r"selected new timeline ID: 2\b") > 1 and all(map(run.logged, errors))
 
 
+def two_leaders(run: Run) -> bool:
+    """One term had two leaders."""
+    return "unique-leader" in run.verdict.violated
+
+
 def nats_votes(run: Run) -> bool:
     """Some server's disk held a vote, and then none in the same term."""
     return "votes" in run.verdict.violated
@@ -222,6 +227,7 @@ FINDINGS: dict[str, Finding] = {
     "zookeeper-empty-log": Finding(empty_log, without="power-cut"),
     "zookeeper-log-gap": Finding(log_gap, without="partition", cure="--set flags=-Dzookeeper.snapshotSizeFactor=-1"),
     "patroni-reused-timeline": Finding(reused_timeline, cure="--set check_timeline=true"),
+    "etcd-swapped-addresses": Finding(two_leaders, without="new-address", cure="--set version=3.5.21"),
     "forgets-term": Finding(forgets_term),
     "stale-voter": Finding(forgets_term),
     "counts-itself": Finding(counts_itself, without="replace-member", cure="--set version=0.3.8"),

@@ -110,6 +110,11 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
         "no leader came after TCP's retry": violations("no-leader", numbers={"deadline_s": 9, "recovered_s": 95}),
         "no leader ever came": violations("no-leader", numbers={"deadline_s": 9}),
     },
+    "etcd-swapped-addresses": {
+        "the servers got fresh addresses": fault("f59", parameters={"address": "fresh"}),
+        "a server whose name was right won the term too": violations("two-leaders", servers=["n1", "n2"]),
+        "the two leaders came long after the swap": violations("two-leaders", time=30 * SECOND_NS),
+    },
     "out-of-order": {
         "another server failed to synchronize": error("syncWithLeader", hosts=["n1"]),
         "the synchronization failed afterward": error("syncWithLeader", time=70 * SECOND_NS),
