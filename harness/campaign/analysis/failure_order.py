@@ -25,6 +25,17 @@ class Familiarity(NamedTuple):
     is_known_bug: bool
     is_still_failing: bool
 
+    @property
+    def label(self) -> str:
+        """The strongest of these reasons in a word or two, or "New" if there is none."""
+        if self.is_expected:
+            return "Expected"
+        if self.is_planted:
+            return "Planted bug"
+        if self.is_known_bug:
+            return "Known bug"
+        return "Still failing" if self.is_still_failing else "New"
+
 
 def familiarity(failure: Failure, *, is_still_failing: bool = False) -> Familiarity:
     """Returns why a failed run is no news. `is_still_failing` says whether the last campaign had the same failure."""

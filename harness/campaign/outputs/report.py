@@ -21,7 +21,7 @@ from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.results import CampaignResults, read
 from onethrone.harness.campaign.analysis.totals import TIME_UP
 from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN, Coverage
-from onethrone.harness.campaign.outputs import figures, junit, summary_file
+from onethrone.harness.campaign.outputs import figures, junit, summary_file, terminal
 from onethrone.harness.report.formatting import duration, thousands, timestamp, visible
 from onethrone.harness.report.next_steps import where_to_run
 from onethrone.harness.report.outputs.standalone_page import StandalonePage
@@ -32,6 +32,8 @@ from onethrone.nemesis.faults import fault_type_noun
 
 CHARTED_MIN = 20
 """Up to this number of runs, their list says more than a chart over time."""
+NEWS_MAX = 4
+"""Maximum number of failures in the list under the headline, so that the first screen has the next command too."""
 
 
 class SystemView(NamedTuple):
@@ -79,6 +81,7 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
     shows.
     """
     campaign, verdict = results.folder, results.verdict
+    news = [(number, card) for number, card in enumerate(results.failures, 1) if not card.failure.expected]
     return summary | {
         "verdict": verdict,
         "overview": [_overview(results, system) for system in results.overview],
@@ -89,6 +92,9 @@ def _view(results: CampaignResults, summary: dict[str, Any]) -> dict[str, Any]:
         "no_room_s": results.totals.no_room_s,
         "systems": [_system(results, system, summary) for system in verdict.systems],
         "failures": results.failures,
+        "news": news[:NEWS_MAX],
+        "news_left_out": len(news[NEWS_MAX:]),
+        "next_command": terminal.next_command(results, [card for _, card in news]),
         "names": results.names,
         "known_errors": results.known_errors,
         "reached": results.reached,

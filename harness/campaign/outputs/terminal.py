@@ -78,7 +78,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         rows.append(("Not tested", _not_tested(results)))
     rows += [
         ("Report", str(resolve(results.folder) / "report.html")),
-        ("Next", _next_command(results, shown)),
+        ("Next", next_command(results, shown)),
     ]
     return with_rows(colored(verdict.result, "unknown" if verdict.word == "warnings" else verdict.valid), rows)
 
@@ -236,7 +236,7 @@ def _details(results: CampaignResults) -> Iterator[Row]:
     yield "Not tested", (f"{gap.system}: {gap}" for gap in results.gaps)
 
 
-def _next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:
+def next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:
     """Returns the command to suggest: a failure's first next step, shrinking a warning, or resuming the campaign."""
     if step := next((step for about in shown for step in about.steps), None):
         return step.command

@@ -130,6 +130,12 @@ def test_real_failures_stand_before_planted_ones(page: Page) -> None:
     expect(cards.nth(1)).to_contain_text("its 12 faults broke nothing in 102 simulated worlds")
 
 
+def test_the_top_of_the_page_says_which_failures_are_new_and_what_to_do(page: Page) -> None:
+    expect(page.locator("#news dt")).to_have_text(["New", "Planted bug", "Next"])
+    expect(page.locator("#news code")).to_have_text(page.locator("#f1 .todo code").first.inner_text())
+    expect(page.locator("#news code")).to_be_in_viewport(ratio=1)
+
+
 def test_the_worst_failure_has_its_explanation_its_run_and_a_command(page: Page) -> None:
     card = page.locator("#f1")
     expect(card.locator(".narrative")).to_contain_text("n3 leads epoch 1; n3 is isolated")
