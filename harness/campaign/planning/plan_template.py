@@ -112,7 +112,7 @@ max_notification_interval_ms = 1000
 # [[targets]]
 # system = "zookeeper"                                        # a real system; see docs/systems.md
 # applications = [{{ file = "shop.toml" }}]                   # your application; see docs/applications.md
-# known_limits = [{{ type = "partition", shape = "deaf" }}]     # gray failures whose outages are only warnings
+# known_limits = [{{ type = "disk-slow", role = "leader" }}]    # gray failures whose outages are only warnings
 # plugins = []                                                # installed plug-ins that nothing else names
 # limit_s = 600.0                                             # the length of its runs; overrides [time] limit_s
 
