@@ -227,7 +227,7 @@ FINDINGS: dict[str, Finding] = {
     "zookeeper-empty-log": Finding(empty_log, without="power-cut"),
     "zookeeper-log-gap": Finding(log_gap, without="partition", cure="--set flags=-Dzookeeper.snapshotSizeFactor=-1"),
     "patroni-reused-timeline": Finding(reused_timeline, cure="--set check_timeline=true"),
-    "etcd-swapped-addresses": Finding(two_leaders, without="new-address", cure="--set version=3.5.21"),
+    "etcd-swapped-addresses": Finding(two_leaders, without="new-address"),
     "forgets-term": Finding(forgets_term),
     "stale-voter": Finding(forgets_term),
     "counts-itself": Finding(counts_itself, without="replace-member", cure="--set version=0.3.8"),

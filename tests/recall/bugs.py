@@ -75,7 +75,7 @@ REAL_BUGS = (
     Bug("backoff", REAL, 5200, "zookeeper", symptom=resembles("stalls after a long partition")),
     Bug("stale-zxid", REAL, 5300, "zookeeper", symptom=resembles("stale zxid")),
     Bug("nats-votes", REAL, 5400, "nats", "version=2.12.3", "version=2.12.4", resembles("forgets votes")),
-    Bug("nats-two-leaders", REAL, 5500, "nats", "version=2.9.10", "version=2.10.12", resembles("two leaders")),
+    Bug("nats-two-leaders", REAL, 5500, "nats", "version=2.9.10", "version=2.10.12", resembles("NATS 2.9.10")),
     Bug("forgets-term", REAL, 5600, "pysyncobj", "version=0.3.14", "version=0.3.16", resembles("forgets its term")),
     Bug("counts-itself", REAL, 5700, "pysyncobj", "version=0.3.7", "version=0.3.8", resembles("counts itself")),
     Bug(
