@@ -291,6 +291,7 @@ REPLACED = {
 
 REFUSED = {
     # Only the reader has these files.
+    "jars=/": "found no JAR files",
     "sent.zip": "there is no such file",
 }
 """Parts of the command lines whose dry run has to fail, each with its error."""
