@@ -55,7 +55,7 @@ def defects(table: Table) -> list[Uncertainty]:
     for host, why in table.end.disturbed.items():
         since = next((_affects_from(table, fault.ops[0]) for fault in table.faults if fault.f == "clock"), -FOREVER)
         if any(not op.value.asked and op.time < since for op in table.by_host("stopped")[host]):
-            since = -FOREVER  # the server exited before any clock fault, so something else of ours may have caused that
+            since = -FOREVER  # up to release 0.6, `disturbed` also recorded our kill of a server that logged too much
         found.append(Uncertainty(Reason("disturbed", why, (host,)), ALL_PROOFS, since))
     return found
 

@@ -60,7 +60,7 @@ RESTART_MAX_S = 15.0
 DESIGNED_RESTART_S = 1.0
 """Seconds between an exit by design and the next start."""
 LOG_MAX_BYTES = 1 << 30
-"""Generous, because the kill ends the run. A ZooKeeper server that retried in a loop once logged 757 MB in a run."""
+"""Generous, because the run cannot pass after the kill. A ZooKeeper server in a retry loop once logged 757 MB."""
 SURVIVED = "process %d survived SIGKILL (it may be in uninterruptible sleep)"
 TRACER_S = 0.1
 """Maximum seconds to wait for a tracer to pass on a SIGCONT, before we send another."""
