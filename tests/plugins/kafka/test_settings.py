@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.lab_runs import onethrone
+from tests.journeys.command import onethrone
 
 
 def dry_run(system: str, setting: str) -> tuple[int, str]:
     result = onethrone("run", "--hosts", "lab:3", "--system", system, "--set", setting, "--dry-run")
-    return result.returncode, result.stderr
+    return result.code, result.stderr
 
 
 @pytest.mark.parametrize(
