@@ -281,11 +281,12 @@ def test_a_lab_runs_on_a_python_in_the_home_folder(wheel: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def project(venv: Path) -> User:
+def project(venv: Path, wheel: Path) -> User:
     """A copy of examples/pytest, whose requirements are added to the environment.  So its tests come last."""
     home = Path(shutil.copytree(ROOT / "examples/pytest", venv.parent / "project"))
     ordinary_user.own(home)
-    check_call(*PIP, "--python", venv / "bin/python", "install", "pip", "--requirement", home / "requirements.txt")
+    packages = ("pip", f"{wheel}[conda]", "--requirement", home / "requirements.txt")  # as the example's README says
+    check_call(*PIP, "--python", venv / "bin/python", "install", *packages)
     return User(venv, home)
 
 
