@@ -34,7 +34,7 @@ QUICK_SNAPSHOTS := tests/snapshots/test_commands.py tests/snapshots/test_histori
 
 test: $(TOOLS) host-packages ## Run lint, type checks, unit tests and end-to-end tests; needs no more packages than `make run`
 	@$(MAKE) --jobs=4 --keep-going check pytest-lab pytest-core pytest-others pytest-snapshots \
-		MYPY_ARGS='-p onethrone' SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+		MYPY_ARGS='-p onethrone' FEWER_TESTERS='-n 0' SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy on the tests
 	@$(MAKE) --jobs=3 --output-sync image pytest-snapshots check docs
@@ -131,7 +131,8 @@ TESTERS ?= 3
 # xdist would leave the files with the fewest tests to the end, and many of those take the longest.
 PARALLEL = --dist loadfile --no-loadscope-reorder --durations=10
 ON_LAB = $(PARALLEL) -n $(TESTERS) -m 'lab and ($(MARKERS))'
-NOT_ON_LAB = $(PARALLEL) -n $$((($(TESTERS) + 1) / 2)) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
+# The first tier sets FEWER_TESTERS.  Its tests hardly wait, so more processes would only collect the same tests again.
+NOT_ON_LAB = $(PARALLEL) -n $$((($(TESTERS) + 1) / 2)) $(FEWER_TESTERS) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
 # Each half has two parts, and each test is in one of them: the core's tests run only without the plug-ins' folders.
 PYTEST_CORE = tools/without-plugins $(PYTEST_ARGS)
 PYTEST_OTHERS = $(PYTEST) --part=others
@@ -140,7 +141,7 @@ pytest:
 	@$(MAKE) --jobs=3 --keep-going pytest-lab pytest-core pytest-others
 
 pytest-lab: $(BYTECODE)
-	$(PYTEST_CORE) $(ON_LAB); status=$$?; $(PYTEST_OTHERS) $(ON_LAB) && exit $$status
+	$(PYTEST_CORE) $(ON_LAB); status=$$?; $(PYTEST_OTHERS) $(ON_LAB) $(FEWER_TESTERS) && exit $$status
 
 pytest-core: $(BYTECODE)
 	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
