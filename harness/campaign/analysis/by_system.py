@@ -432,13 +432,13 @@ def results(
         elif runs.promoted and not expected:
             word, outcome = "failed", f"Its runs had warnings that --fail-on names: {join_with_and(runs.promoted)}."
         elif runs.with_errors and plan.fail_on_reported_errors and not expected:
-            word, outcome = "failed", f"The servers logged errors in {quantity(runs.with_errors, 'run')}."
+            word, outcome = "failed", describe_errors(runs)
         elif reason := _why_inconclusive(runs, bool(bug) or expected, target in ours and canary_missed):
             word, outcome = "inconclusive", reason
         else:
             word, outcome = "passed", describe_passed(runs)
         if runs.with_errors and word != "failed":
-            outcome += f" The servers logged errors in {quantity(runs.with_errors, 'run')}."
+            outcome += f" {describe_errors(runs)}"
         untestable = totals.untestable.get(target, Untestable())
         rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup))
     rows = [_require_enough_testing(plan, row, rows) for row in rows]
@@ -534,6 +534,16 @@ def describe_passed(runs: RunList) -> str:
     if runs.warnings:
         return f"No violations were found, but {quantity(runs.any_with_warnings, 'run')} had warnings."
     return "No violations were found."
+
+
+def describe_errors(runs: RunList) -> str:
+    """Says in how many of these runs the servers logged errors.
+
+    That can be more than the number of runs beside it, which leaves out the aborted and the repeated ones.
+    """
+    unfinished = runs.unfinished_with_errors
+    including = f", including {unfinished} that did not complete" if unfinished else ""
+    return f"The servers logged errors in {quantity(runs.with_errors, 'run')}{including}."
 
 
 def describe_inconclusive(runs: RunList) -> str:

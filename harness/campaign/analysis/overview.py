@@ -177,7 +177,7 @@ def _combined_outcome(worst: SystemResult, runs: RunList, failures: list[SystemF
     if worst.word == "inconclusive" and runs.inconclusive:
         return by_system.describe_inconclusive(runs)
     if worst.word == "passed":
-        errors = f" The servers logged errors in {quantity(runs.with_errors, 'run')}." if runs.with_errors else ""
+        errors = f" {by_system.describe_errors(runs)}" if runs.with_errors else ""
         untested = " No failover was tested." if worst.lacks_failover else ""
         return f"{by_system.describe_passed(runs)}{errors}{untested}"
     if worst.tested_too_little or not runs.completed:

@@ -237,6 +237,12 @@ class RunList:
         """The number of runs whose servers logged errors."""
         return self._count(lambda outcome: outcome.reported_errors)
 
+    @property
+    def unfinished_with_errors(self) -> int:
+        """How many of the runs in `with_errors` are not among the `completed` runs."""
+        unfinished = [each for each in self.all_records if each.is_superseded or each.outcome.verdict == "aborted"]
+        return sum(1 for record in unfinished if record.outcome.reported_errors)
+
     @cached_property
     def fault_impact(self) -> FaultImpactCounts:
         """Counts of the runs in which deliberately damaged data caused a violation, which is not a failure."""

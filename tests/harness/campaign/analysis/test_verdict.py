@@ -11,6 +11,8 @@ import msgspec
 import pytest
 
 from onethrone.checker.analysis.reported_errors import LoggedError
+from onethrone.harness.campaign.analysis import by_system
+from onethrone.harness.campaign.analysis.run_list import CampaignRun, RunList
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.controller import Controller
@@ -280,3 +282,11 @@ def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says
     assert [case.get("name") for case in cases if case.find("failure") is not None] == (
         ["the campaign passed", "onethrone", "h00009: plain, 3 servers, all, seed 9"] if fail else []
     )
+
+
+def test_errors_of_an_aborted_run_are_told_apart_from_those_of_the_runs_that_count() -> None:
+    passed, aborted = (
+        CampaignRun(make_job(1), JobOutcome(verdict, reported_errors=[COMPLAINT])) for verdict in ("passed", "aborted")
+    )
+    assert by_system.describe_errors(RunList([passed])) == "The servers logged errors in 1 run."
+    assert by_system.describe_errors(RunList([passed, aborted])).endswith("2 runs, including 1 that did not complete.")
