@@ -301,6 +301,19 @@ def require_extra(extra: str, module: str, purpose: str) -> None:
         raise PluginError(f"{purpose} needs {module}, which is not installed. Run `{command}`.")
 
 
+def explain_outdated(old_group: str, name: str) -> str | None:
+    """Says what to do if a package still declares this name in a group of entry points of release 0.6."""
+    from importlib.metadata import entry_points
+
+    for entry in entry_points(group=old_group, name=name):
+        package = entry.dist.name if entry.dist else entry.module
+        return (
+            f"the package {package} declares {name!r} in the entry-point group {old_group}, which Onethrone no longer "
+            f"reads. Upgrade the package, or declare a Plugin in the group {GROUP} (see docs/plug-ins.md)."
+        )
+    return None
+
+
 @cache
 def _discover() -> tuple[dict[str, Declaration], dict[str, str]]:
     found: dict[str, Declaration] = {}

@@ -35,7 +35,7 @@ from onethrone.checker import catalog
 from onethrone.checker.guarantees import custom
 from onethrone.checker.model.results import Result
 from onethrone.checker.model.schema import CLIENT_TIMEOUT_S
-from onethrone.extension import Loader, offers_to
+from onethrone.extension import Loader, explain_outdated, offers_to
 from onethrone.harness import UsageError
 from onethrone.harness.plan import toml_document, trust
 from onethrone.harness.plan.options import DEFAULT_WORKLOAD, NO_WORKLOAD
@@ -219,6 +219,8 @@ def load(reference: str, kind: Kind) -> Any:
 def _load_installed(name: str, kind: Kind) -> object:
     loaders = installed(kind)
     if name not in loaders:
+        if outdated := explain_outdated(f"onethrone.{kind}s", name):
+            raise UsageError(outdated)
         raise UsageError(
             f"no {kind} called {name!r} is installed{did_you_mean(name, loaders)}",
             remedy=f"To use your own {kind}, pass it as FILE.py:NAME or MODULE:NAME.",

@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.declarations.systems import InstalledFile, SystemLoader, Unlisted
-from onethrone.extension import ExtensionPoint, Loader, Named, offered, offers_to, unambiguous
+from onethrone.extension import ExtensionPoint, Loader, Named, explain_outdated, offered, offers_to, unambiguous
 from onethrone.harness import UsageError
 from onethrone.harness.systems import conformance, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
@@ -219,6 +219,8 @@ allow_imports = _WorkingDirectory().allow
 
 def no_such_system(name: str) -> UsageError:
     """Returns the error for an unknown system name, which lists the available systems."""
+    if outdated := explain_outdated("onethrone.systems", name):
+        return UsageError(outdated)
     known = f"available: {', '.join(names())}; for your own system, use FILE.toml or MODULE:CLASS"
     is_word = name.replace("-", "_").isidentifier()
     return UsageError(f"unknown system {name!r} ({known})" + ("" if is_word else f". {NO_IMAGES}"))
