@@ -35,7 +35,7 @@ LOOK = r"""
 echo '# rules';      nft --stateless list ruleset; tc qdisc show
 echo '# containers'; podman ps --all --quiet
                      podman inspect zk --format '{{.State.Status}} {{json .Config}} {{json .HostConfig}}'
-echo '# processes';  ps -eo user,args --no-headers | grep -v -e sshd: -e 'ps -eo' -e 'bash -c' -e 'grep -v' | sort
+echo '# processes';  ps --deselect --sid $(ps -o sid= -p $$) -o user=,args= | grep -v sshd: | sort
 echo '# files';      find /etc/containers /root /srv /var/lib /dev/shm /tmp \
                          \( -path /var/lib/containers -o -name version-2 \) -prune -o \
                          -type d -printf '%p %u %g %m\n' -o -printf '%p %u %g %m %s %T@\n' | sort
