@@ -50,6 +50,8 @@ def inserted(entries: Mapping[str, T], added: Mapping[str, T], after: str) -> di
 
 def plugins_naming(fault_types: Collection[str] = (), scenarios: Collection[str] = ()) -> set[str]:
     """Returns the plug-ins that these fault types and scenarios belong to. It loads none, and skips unknown names."""
+    if not (fault_types or scenarios):
+        return set()
     plugins = {plugin for name, plugin in fault_type_owners() if name in fault_types}
     return plugins | {plugin for name, plugin in scenario_owners() if name in scenarios}
 

@@ -44,20 +44,24 @@ def _built_in() -> type[System]:
     return Onethrone
 
 
-def _classes() -> dict[str, tuple[str, Loader[type[System]]]]:
-    """Returns the plug-in and the loader of each system in Python. A plug-in cannot replace the built-in server."""
-    declared = [(plugin, system) for plugin, system in SYSTEMS.installed() if isinstance(system, Named)]
-    return unambiguous(declared) | {DEFAULT: ("", _built_in)}
-
-
-def _files() -> dict[str, tuple[str, Loader[Path]]]:
-    """Returns the plug-in and the path of each installed system file, unless a class has the same name."""
-    classes = _classes()
+def _class_named(name: str) -> tuple[str, Loader[type[System]]] | None:
+    """Returns the plug-in and the loader of a system in Python. A plug-in cannot replace the built-in server."""
+    if name == DEFAULT:
+        return "", _built_in
     return unambiguous(
-        (plugin, Named(system.name, partial(Path, system.path)))
+        (plugin, system) for plugin, system in SYSTEMS.installed() if system.name == name and isinstance(system, Named)
+    ).get(name)
+
+
+def _file_named(name: str) -> tuple[str, Loader[Path]] | None:
+    """Returns the plug-in and the path of an installed system file, unless a class has the same name."""
+    if _class_named(name):
+        return None
+    return unambiguous(
+        (plugin, Named(name, partial(Path, system.path)))
         for plugin, system in SYSTEMS.installed()
-        if isinstance(system, InstalledFile) and system.name not in classes
-    )
+        if system.name == name and isinstance(system, InstalledFile)
+    ).get(name)
 
 
 def names() -> tuple[str, ...]:
@@ -68,14 +72,14 @@ def names() -> tuple[str, ...]:
 
 def is_installed_file(name: str) -> bool:
     """Returns True if this is the name of a system file that comes with a plug-in."""
-    return name in _files()
+    return _file_named(name) is not None
 
 
 def file_of(name: str) -> Path | None:
     """Returns the file that describes a system, given its path or its name. Returns None for a system in Python."""
     if name.endswith(FILES):
         return Path(name)
-    installed = _files().get(name)
+    installed = _file_named(name)
     return installed[1]() if installed else None
 
 
@@ -98,7 +102,7 @@ def plugins_of(name: str) -> tuple[str, ...]:
 
     Nothing is imported or validated, so the name may come from an untrusted run.
     """
-    declared = _classes().get(name) or _files().get(name)
+    declared = _class_named(name) or _file_named(name)
     owner = declared[0] if declared else ""
     return tuple(filter(None, (owner, _loader_and_plugin(name)[1])))
 
@@ -238,8 +242,8 @@ def load(name: str) -> type[System]:
             remedy = "Install the plug-in for this type of file (see docs/plug-ins.md)."
             raise UsageError("no installed plug-in can load this file", where=str(file), remedy=remedy)
         return loader.load(file)
-    if name in _classes():
-        _, load_named = _classes()[name]
+    if declared := _class_named(name):
+        _, load_named = declared
         with conformance.user_code(f"importing {name!r}", getattr(load_named, "__module__", __name__)):
             named = load_named()
         conformance.check_class(name, named)
@@ -319,7 +323,7 @@ def is_simulated(name: str) -> bool:
     The name may come from an untrusted run, so only installed systems are loaded.
     """
     try:
-        return name in _classes() and create(name, None, Ensemble({})).profile().features.simulated
+        return bool(_class_named(name)) and create(name, None, Ensemble({})).profile().features.simulated
     except UsageError:
         return False
 
@@ -344,7 +348,7 @@ def _format_of(system: type[SupportsImport]) -> LogFormat:
 def log_formats() -> tuple[LogFormat, ...]:
     """Returns the log formats of all installed systems. Systems that cannot be loaded are skipped."""
     formats: list[LogFormat] = []
-    for name in sorted(_classes().keys() & names()):
+    for name in filter(_class_named, names()):
         with contextlib.suppress(UsageError):
             if issubclass(plug_in := load(name), SupportsImport):
                 importable: type = plug_in  # mypy takes the narrowed class for unhashable

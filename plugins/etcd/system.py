@@ -21,7 +21,7 @@ import json
 import shlex
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from onethrone.checker.text.vocabulary import RAFT
@@ -123,6 +123,11 @@ class Etcd:
 
     def profile(self) -> Profile:
         """Returns etcd's guarantees, clients and ports, with deadlines derived from the election timeout."""
+        return self._profile
+
+    @cached_property
+    def _profile(self) -> Profile:
+        """The profile, which depends only on the settings. Planning a run asks for it hundreds of times."""
         settings, election_s = self._settings, self._settings.election_ms / 1000
         not_logged = "etcd does not log the data needed to check it"
         guarantees = (

@@ -51,9 +51,9 @@ def _guarantees_of(file: SystemFile) -> Mapping[str, Guarantee]:
 def specs_of(file: SystemFile) -> tuple[GuaranteeSpec, ...]:
     """Returns a `GuaranteeSpec` for each guarantee of an election among servers that can apply, declared or not."""
     return tuple(
-        spec_of(file, name)
+        _spec(file, guarantee)
         for name, guarantee in _guarantees_of(file).items()
-        if catalog.declared_as(name) == name
+        if not guarantee.declared_with
         if file.replication is not None or name in file.guarantees or "replication" not in guarantee.needs
     )
 
@@ -64,15 +64,14 @@ def spec_of(file: SystemFile, guarantee: str, source: str = "") -> GuaranteeSpec
     If the servers are polled, the deadline is extended by the delay of a poll. `source` tells the user where the
     deadline comes from.
     """
-    deadline_s = UNENFORCED_ROUNDS * file.detect_s
-    declared = catalog.guarantees(plugins_checking(file))[guarantee]
+    return _spec(file, catalog.guarantees(plugins_checking(file))[guarantee], source)
+
+
+def _spec(file: SystemFile, declared: Guarantee, source: str = "") -> GuaranteeSpec:
+    guarantee, deadline_s = declared.name, UNENFORCED_ROUNDS * file.detect_s
     default = "always" if declared.presumed else "reported"
     if file.guarantees.get(guarantee, default) == "reported":
-        why = (
-            NOT_ENABLED
-            if guarantee in _declarable(file)
-            else "a system file cannot provide the data needed to check it"
-        )
+        why = NOT_ENABLED if _is_declarable(declared) else "a system file cannot provide the data needed to check it"
         return GuaranteeSpec(guarantee, "reported", deadline_s, why=why)
     if not declared.deadline:
         return GuaranteeSpec(guarantee)
@@ -133,13 +132,13 @@ def missing_requirements(file: SystemFile) -> dict[str, str | None]:
 
 
 def _declarable(file: SystemFile) -> dict[str, Guarantee]:
-    """Returns the guarantees that a system file can declare, by name: those that need no server internals."""
-    guarantees = _guarantees_of(file)
-    return {
-        name: guarantee
-        for name, guarantee in guarantees.items()
-        if "internals" not in guarantee.needs and catalog.declared_as(name) == name
-    }
+    """Returns the guarantees that a system file can declare, by name."""
+    return {name: guarantee for name, guarantee in _guarantees_of(file).items() if _is_declarable(guarantee)}
+
+
+def _is_declarable(guarantee: Guarantee) -> bool:
+    """Returns True if a guarantee needs no server internals, and is not declared as part of another one."""
+    return "internals" not in guarantee.needs and not guarantee.declared_with
 
 
 def _unmet_needs(file: SystemFile, guarantee: Guarantee) -> list[str]:

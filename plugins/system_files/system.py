@@ -23,6 +23,7 @@ from onethrone.harness.systems.interface import (
     Ensemble,
     EventLines,
     Features,
+    GuaranteeSpec,
     MemberRoles,
     Node,
     Profile,
@@ -247,6 +248,11 @@ class TomlSystem:
         hosts |= {name: host for host in self._nodes for name in (host, self._member(host))}
         return roles.roles_of(self._file, hosts)
 
+    @cached_property
+    def _declared_guarantees(self) -> tuple[GuaranteeSpec, ...]:
+        """The guarantees as the file declares them. Planning a run asks for the profile hundreds of times."""
+        return guarantees.specs_of(self._file)
+
     @property
     def polls(self) -> bool:
         """Whether the file has a `[poll]` command that reports each server's state."""
@@ -299,7 +305,7 @@ class TomlSystem:
         run_s = max(RUN_S, round(3 * (recovery_s + file.detect_s)))  # for the fault phase and two recovery phases
         return Profile(
             file.name,
-            guarantees.specs_of(file),
+            self._declared_guarantees,
             Timing(
                 detect_s=file.detect_s,
                 detection_s=file.detection_s,

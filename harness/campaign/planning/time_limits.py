@@ -91,6 +91,8 @@ class RunLength:
         self._run = run
         self.usual_s = time_limit_s(run, system_of(run))
         self._is_set_by_user = bool(plan.time.limit_s)
+        # A platform that provides the hosts installs the system again for each run.
+        self._setup_max_s = math.inf if platform_traits(run).provides_hosts else SETUP_MAX_S
         self._overheads_s: deque[float] = deque(maxlen=RECENT_RUNS)
 
     @cached_property
@@ -111,9 +113,7 @@ class RunLength:
 
         `took_s` is its total duration, of which at most `SETUP_MAX_S` beyond its history's length `history_s` counts.
         """
-        # A platform that provides the hosts installs the system again for each run.
-        setup_max_s = math.inf if platform_traits(self._run).provides_hosts else SETUP_MAX_S
-        self._overheads_s.append(min(took_s, history_s + setup_max_s) - limit_s)
+        self._overheads_s.append(min(took_s, history_s + self._setup_max_s) - limit_s)
 
     def fits(self, left_s: float) -> bool:
         """Returns True if a run can finish within `left_s` seconds, if necessary with a shorter time limit."""
@@ -147,7 +147,9 @@ class RunLength:
         if available_s < wanted_s:
             return max(self.shortest_s, available_s)
         next_limit_s = left_s - wanted_s - 2 * self.overhead_s
-        if turns == 1 and not self._is_set_by_user and next_limit_s < min(self.usual_s, 2 * self.shortest_s):
+        # `usual_s` is compared first, which spares a long campaign the search for `shortest_s`.
+        is_last = next_limit_s < self.usual_s and next_limit_s < 2 * self.shortest_s
+        if is_last and turns == 1 and not self._is_set_by_user:
             return available_s
         return wanted_s
 
@@ -156,7 +158,7 @@ class RunLength:
 
         That is half of `left_s`. If half is too short to be useful, it is all but `SLOW_BOOT_S`, if that is more.
         """
-        if left_s / 2 >= WORTHWHILE_LENGTHS * self.shortest_s:
+        if left_s / 2 >= WORTHWHILE_LENGTHS * self.usual_s or left_s / 2 >= WORTHWHILE_LENGTHS * self.shortest_s:
             return left_s / 2
         return max(left_s / 2, left_s - SLOW_BOOT_S)
 

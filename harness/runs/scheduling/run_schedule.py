@@ -259,11 +259,12 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
     backends = backends_of(plugins).values()
     if plan:
         system = _with_services(plan, system)
-    system_name, other_roles = system.profile().name, system.profile().host_roles
+    profile = system.profile()
+    system_name, other_roles = profile.name, profile.host_roles
     clients = [host for each in schedule_extensions(plugins) for host in each.client_hosts(plan)] if plan else []
     of_cluster = [system.server(host) for host in of_hosts if host not in clients]
     uses_names = any(server.hostname or server.aliases for server in of_cluster)
-    if clients and system.profile().replication:  # the clients use names, even if the members do not
+    if clients and profile.replication:  # the clients use names, even if the members do not
         uses_names = True
     by_address = f"{system_name} identifies its servers by address, not by DNS name"
     capabilities = {}
@@ -291,7 +292,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System, plan: Plan | Non
         elif obstacle := services.why_no_data_faults(server):
             own = {backend.name: obstacle for backend in backends if backend.needs_data_dir}
         own[STEP_DOWN.name] = "" if server.step_down else f"{system_name} has no way to ask its leader to step down"
-        own[CLIENTS.name] = _why_no_clients(system, name, plan or Plan())
+        own[CLIENTS.name] = _why_no_clients(profile, name, plan or Plan())
         own[RELEASES.name] = mixed.why_no_upgrade(servers, name) or ""
         own[MEMBERS.name] = why_no_membership(system, name) or ""
         for backend in backends:
@@ -315,13 +316,13 @@ def _of_servers(capabilities: Capabilities, ensemble: Ensemble) -> Capabilities:
     return {host: own for host, own in capabilities.items() if host in ensemble.nodes}
 
 
-def _why_no_clients(system: System, host: str, plan: Plan) -> str:
+def _why_no_clients(profile: Profile, host: str, plan: Plan) -> str:
     """Returns the entry for the host's `clients` capability: why its server has no clients, or "" if it has some."""
-    if role := system.profile().host_roles.get(host):
+    if role := profile.host_roles.get(host):
         return f"a {role} has no clients"
     if not plan.workload.is_default:
         return "" if plan.workload.custom_client else "the run has no workload"
-    return "" if system.profile().clients else f"{system.profile().name} has no clients ([clients] in a system file)"
+    return "" if profile.clients else f"{profile.name} has no clients ([clients] in a system file)"
 
 
 def usual_fault_types(system: System, has_spares: bool = False, plan: Plan | None = None) -> list[str]:
@@ -572,7 +573,7 @@ def _generate(plan: Plan, system: System, capabilities: Mapping[str, set[str]], 
 
     `capabilities` maps each host to the names of its available back ends.
     """
-    capabilities = _capabilities_for_generator(plan, capabilities)
+    capabilities = _capabilities_for_generator(plan, system, capabilities)
     try:
         generated = rules_of(system).schedules(plan).generate(capabilities, run_op_value(plan, system, ensemble))
     except TooShort as error:
@@ -596,10 +597,13 @@ def _available_backends(capabilities: Capabilities) -> dict[str, set[str]]:
     return {host: {name for name, why in own.items() if not why} for host, own in capabilities.items()}
 
 
-def _capabilities_for_generator(plan: Plan, capabilities: Mapping[str, set[str]]) -> dict[str, set[str]]:
+def _capabilities_for_generator(
+    plan: Plan, system: System, capabilities: Mapping[str, set[str]]
+) -> dict[str, set[str]]:
     """Returns the capabilities without the back ends that move a server's data, unless the plan asks for them."""
     is_asked = plan.nemesis.faults or plan.nemesis.campaign_faults
-    moving = {backend.name for backend in backends_of(plugins_of(plan)).values() if backend.prepare and not is_asked}
+    backends = backends_of(plugins_of(plan, system)).values()
+    moving = {backend.name for backend in backends if backend.prepare and not is_asked}
     return {host: own - moving for host, own in capabilities.items()}
 
 
@@ -613,7 +617,7 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
 
 def generator_context(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> Context:
     """Returns what the schedule generator would know about a run of this plan. Raises ScheduleError."""
-    present = _capabilities_for_generator(plan, _available_backends(_of_servers(capabilities, ensemble)))
+    present = _capabilities_for_generator(plan, system, _available_backends(_of_servers(capabilities, ensemble)))
     return rules_of(system).schedules(plan).context(present, run_op_value(plan, system, ensemble))
 
 

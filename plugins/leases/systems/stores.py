@@ -47,7 +47,7 @@ from onethrone.plugins.system_files.commands_on_host import WORKING_DIRECTORY
 from onethrone.plugins.system_files.placeholders import fill
 from onethrone.plugins.system_files.system import TomlSystem
 from onethrone.plugins.system_files.tables import AsStoreTable
-from onethrone.systems import Ensemble, Node, ServerPort, System, SystemSettings
+from onethrone.systems import Ensemble, Node, Profile, ServerPort, System, SystemSettings
 
 NONE = "none"
 FILES = Path(__file__).with_name("store_files")
@@ -77,12 +77,14 @@ class Store:
     Attributes:
         name: The name of its system, or "none".
         system: The system that its servers run. None without a lock service.
+        profile: The profile of that system. None without a lock service.
         table: How candidates use it. `port` is None only if the system names no port at all.
         nodes: Its servers.
     """
 
     name: str
     system: System | None
+    profile: Profile | None
     table: AsStoreTable
     nodes: Sequence[Node] = ()
 
@@ -94,15 +96,15 @@ class Store:
     @property
     def has_primary(self) -> bool:
         """True if the lock service is a primary with replicas, or if its type is a guess before its first boot."""
-        profile = self.system.profile() if self.system else None
+        profile = self.profile
         return profile is not None and (profile.replication is not None or profile.provisional)
 
     @property
     def usual_servers(self) -> int:
         """The number of servers if the user does not choose one."""
-        if self.system is None:
+        if self.profile is None:
             return 0
-        if members := self.system.profile().fixed_hosts:
+        if members := self.profile.fixed_hosts:
             return members
         return self.table.servers or (REPLICATED_SERVERS if self.has_primary else 1)
 
@@ -110,7 +112,7 @@ class Store:
     def ports(self) -> tuple[ServerPort, ...]:
         """The ports of the lock service's servers. The port for candidates is marked as reachable from other hosts."""
         port = self.table.port
-        system_ports = self.system.profile().ports if self.system else ()
+        system_ports = self.profile.ports if self.profile else ()
         others = [other for other in system_ports if other.number != port]
         return (*others, ServerPort(port)) if port else tuple(others)
 
@@ -126,7 +128,7 @@ class Store:
     def environment(self, candidate: Node, index: int) -> dict[str, str]:
         """Returns a candidate's environment variables: where to connect, and any that the service's clients expect."""
         environment = {"ONETHRONE_STORE": ",".join(map(str, self._servers(index)))}
-        if self.system and (url := self.system.profile().url):
+        if self.profile and (url := self.profile.url):
             environment["ONETHRONE_URL"] = fill(url, {"servers": environment["ONETHRONE_STORE"]})
         if coordinators := self._coordinators():
             environment["ONETHRONE_COORDINATORS"] = ",".join(map(str, coordinators))
@@ -136,7 +138,7 @@ class Store:
 
     def proxy(self) -> _Endpoint | None:
         """Returns the proxy in front of the lock service's primary, or None if it has none."""
-        clients = self.system.profile().clients if self.system else None
+        clients = self.profile.clients if self.profile else None
         if clients is None or clients.routed is None:
             return None
         name, ports = clients.routed.proxy()
@@ -154,7 +156,12 @@ class Store:
 
     def _servers(self, index: int) -> list[_Endpoint]:
         """Returns the endpoints of the servers that the candidate with this index uses."""
-        return [self._server_endpoint(node) for node in self._used(index)]
+        return [self._endpoints[node.host] for node in self._used(index)]
+
+    @functools.cached_property
+    def _endpoints(self) -> dict[str, _Endpoint]:
+        """The endpoint of each server, by host. All candidates share them."""
+        return {node.host: self._server_endpoint(node) for node in self.nodes}
 
     def _server_endpoint(self, node: Node) -> _Endpoint:
         """Returns the address and client port of a lock service's server, with its DNS name if its peers use one."""
@@ -165,7 +172,7 @@ class Store:
 
     def _coordinators(self) -> list[_Endpoint]:
         """Returns the endpoints of the Sentinels or the DCS. Those that share a server's host have no known port."""
-        profile = self.system.profile() if self.system else None
+        profile = self.profile
         if profile is None or profile.replication is None:
             return []
         ports = {service.startup.name: service.client_port for service in profile.services}
@@ -242,7 +249,7 @@ def create(text: str, ensemble: Ensemble) -> Store:
     settings, or cannot be a lock service on these servers.
     """
     if text == NONE:
-        return Store(NONE, None, _WITHOUT_STORE)
+        return Store(NONE, None, None, _WITHOUT_STORE)
     spec = notation.parse(text)
     name = _system_name(spec.name)
     file = registry.file_of(name)
@@ -258,7 +265,8 @@ def create(text: str, ensemble: Ensemble) -> Store:
     system = registry.create(
         name, settings, dataclasses.replace(ensemble, is_under_test=False, has_remote_clients=True)
     )
-    if system.profile().features.many_leaders:
+    profile = system.profile()
+    if profile.features.many_leaders:
         raise UsageError(
             f"{spec.name} cannot be used as a lock service, because it has a separate leader for each group",
             remedy="Describe it in a system file that tracks only the leader of the group that holds the lease.",
@@ -267,10 +275,9 @@ def create(text: str, ensemble: Ensemble) -> Store:
         table = system.as_store
     if isinstance(system, TomlSystem) and system.member_system in _table_files() and table == AsStoreTable():
         table = _built_in_table(system.member_system)
-    profile = system.profile()
     ports = [port.number for port in sorted(profile.ports, key=lambda port: port.peers)]
     table = msgspec.structs.replace(table, port=table.port or profile.default_port or next(iter(ports), None))
-    return Store(profile.name, system, table, tuple(ensemble.nodes.values()))
+    return Store(profile.name, system, profile, table, tuple(ensemble.nodes.values()))
 
 
 def _built_in_table(name: str) -> AsStoreTable:

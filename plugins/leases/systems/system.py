@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -142,9 +142,14 @@ class LeaseSystem:
 
     def profile(self) -> Profile:
         """Returns the run's profile: the candidates' guarantees and lease, with the lock service's timing and ports."""
+        return self._profile
+
+    @cached_property
+    def _profile(self) -> Profile:
+        """The profile, which does not change during a run. Planning a run asks for it hundreds of times."""
         file = self.file
         terms, formula = self._terms()
-        store = self.store.system.profile() if self.store.system else Profile("", (), Timing(detect_s=terms.duration_s))
+        store = self.store.profile or Profile("", (), Timing(detect_s=terms.duration_s))
         boot_s = file.boot_s or BOOT_DEADLINE_S
         lookups = [file.lookups]
         if self.store.system:
@@ -269,9 +274,9 @@ class LeaseSystem:
         can trigger faults.
         """
         file = self.file
-        if self.store.system and host not in self._candidates:
+        if self.store.system and self.store.profile and host not in self._candidates:
             spec = replace(self.store.system.server(host), events=file.events, state_files=None, inspection=None)
-            if self.store.table.volatile or self.store.system.profile().features.survives_power_cut:
+            if self.store.table.volatile or self.store.profile.features.survives_power_cut:
                 return spec
             why = (
                 f"{self.store.name} does not set `survives_power_cut`, so it could lose a lease, and even correct "
