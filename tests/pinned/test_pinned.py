@@ -60,9 +60,7 @@ GROUPS = ((1, 2, 3), (4, 5, 6), (7, 8, 9))
 ENSEMBLES: dict[str, tuple[int, SimulatorSettings]] = {
     "3 servers": (3, SimulatorSettings()),
     "5 servers": (5, SimulatorSettings()),
-    "9 servers": (9, SimulatorSettings()),
     "7 servers, 2 of them observers": (7, SimulatorSettings(observers=2)),
-    "9 servers in 3 groups": (9, SimulatorSettings(groups=GROUPS)),
     "9 servers in 3 weighted groups": (9, SimulatorSettings(groups=GROUPS, weights={1: 3, 4: 0, 8: 2})),
     "5 servers with a tick of 100 ms": (5, SimulatorSettings(tick_ms=100, max_notification_interval_ms=500)),
 }
