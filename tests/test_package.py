@@ -194,6 +194,7 @@ def test_the_wheel_has_the_version_the_license_and_the_readme(wheel: Path) -> No
     assert readme.strip() == (ROOT / "README.md").read_text(encoding="utf-8").strip()
 
 
+@pytest.mark.long_journey  # without a cache, mypy reads all of our sources. `make suite NAME=wheel` runs it too
 def test_mypy_checks_a_plug_in_against_the_types_in_the_wheel(venv: Path, tmp_path: Path) -> None:
     example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/system-plug-ins.md").read_text(), re.DOTALL)[0]
     checks = 'plug_in: type[systems.System] = Thing\nsystems.StateReport(systems.HostTime(), "RULING")\n'

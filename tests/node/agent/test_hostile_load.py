@@ -231,6 +231,7 @@ def test_a_burst_of_forwarded_requests_delays_nobody_and_shares_its_syncs(three:
     assert behind > len(requests) / 2
 
 
+@pytest.mark.benchmark
 def test_unknown_peers_who_all_ask_for_a_snapshot_cost_nobody_anything(three: Servers) -> None:
     """100 observers outside the configuration, who never read the 8 MB that each asks for."""
     leader = three.wait_until_all_serve()
@@ -318,6 +319,7 @@ def test_long_notifications_are_journaled_in_part_and_repeat(three: Servers) -> 
         assert digest(effects) == entry.effects
 
 
+@pytest.mark.benchmark
 def test_clients_with_values_of_a_megabyte_at_a_follower_cost_it_nothing(three: Servers) -> None:
     """20 at once: more than a connection may hold back, as long as each waits for those before it to be read."""
     leader = three.wait_until_all_serve()

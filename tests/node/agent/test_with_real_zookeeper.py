@@ -105,6 +105,7 @@ def test_ours_with_the_smallest_sid_follows_and_leads_when_its_history_is_longer
     smallest.wait_until_all_serve("n2", "n3")
 
 
+@pytest.mark.catalog
 @pytest.mark.parametrize(
     ("systems_by_host", "sync"),
     [
@@ -153,6 +154,7 @@ def test_what_only_a_dead_leader_had_logged_is_truncated(
                 assert client.exists("/logged-by-n3-alone") is None
 
 
+@pytest.mark.catalog
 @pytest.mark.parametrize("observer", [OURS, ZOOKEEPER])
 def test_an_observer_of_the_other_system_receives_what_is_committed(tmp_path: Path, observer: str) -> None:
     with Servers(tmp_path, {"n1": ZOOKEEPER, "n2": OURS, "n3": observer}, observers=("n3",)) as servers:
