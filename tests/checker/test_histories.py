@@ -40,12 +40,14 @@ def test_a_history_has_its_verdict(path: Path) -> None:
     text = "\n".join([verdict.summary, *verdict.reasons, *(v.message for v in verdict.violations)])
     for phrase in expected["says"]:
         assert phrase in text
+    if path.stem.startswith("bad"):
+        assert len(expected["violated"]) == 1, "another guarantee must not find a bad history by luck"
+        assert_violations_name_ops_servers_and_time(verdict, path)
+        assert_only_liveness_violations_span_their_deadline(verdict)
 
 
-@pytest.mark.parametrize("path", named("bad"))
-def test_a_violation_names_ops_servers_and_time(path: Path) -> None:
+def assert_violations_name_ops_servers_and_time(verdict: Verdict, path: Path) -> None:
     ops = {op.index: op for op in History(path)}
-    verdict = check(path)
     assert verdict.violations
     for violation in verdict.violations:
         assert violation.ops
@@ -54,9 +56,7 @@ def test_a_violation_names_ops_servers_and_time(path: Path) -> None:
         assert 0 < violation.time <= max(op.time for op in ops.values())
 
 
-@pytest.mark.parametrize("path", named("bad"))
-def test_a_violation_of_liveness_has_a_span_with_its_deadline_inside_and_no_other_violation_has_one(path: Path) -> None:
-    verdict = check(path)
+def assert_only_liveness_violations_span_their_deadline(verdict: Verdict) -> None:
     for result in verdict.results:
         for violation in result.violations:
             if not catalog.is_liveness(result.name):
@@ -76,13 +76,6 @@ def test_a_violation_without_a_span_has_no_such_fields_in_results_json() -> None
     )
     assert not {"since", "until"} & safety["unique-leader"]["violations"][0].keys()
     assert {"since", "until"} <= liveness["convergence"]["violations"][0].keys()
-
-
-@pytest.mark.parametrize("path", named("bad"))
-def test_a_bad_history_is_found_by_exactly_the_guarantee_that_it_violates(path: Path) -> None:
-    """So no other guarantee finds it by luck: the test of the test."""
-    (guarantee,) = expected_verdict(path)["violated"]
-    assert violated(check(path)) == {guarantee}
 
 
 @pytest.mark.needs_plugins
