@@ -78,15 +78,18 @@ def test_an_old_name_means_each_guarantee_that_it_became() -> None:
     )
 
 
-def strings(file: Path) -> set[str]:
-    """The strings that the code compares or looks up: all but docstrings."""
-    tree = ast.parse(file.read_text(encoding="utf-8"))
+def strings(file: Path, wanted: set[str]) -> set[str]:
+    """Returns the `wanted` strings that the code compares or looks up. Docstrings do not count."""
+    source = file.read_text(encoding="utf-8")
+    if not any(f"{quote}{word}{quote}" in source for word in wanted for quote in "'\""):
+        return set()  # parsing every file is slow
+    tree = ast.parse(source)
     docs = {id(node.value) for node in ast.walk(tree) if isinstance(node, ast.Expr)}
     return {
         node.value
         for node in ast.walk(tree)
         if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in docs
-    }
+    } & wanted
 
 
 @pytest.mark.needs_plugins
@@ -109,5 +112,5 @@ def test_the_checker_knows_a_fault_by_name_only_where_no_effect_describes_it() -
         "switchovers.py": {"step-down"},
         "allowances.py": {"rate"},  # not the fault type, but a key in the evidence of a clock fault
     }
-    by_file = {file: (strings(file) & fault_types) - allowed.get(file.name, set()) for file in files}
+    by_file = {file: strings(file, fault_types) - allowed.get(file.name, set()) for file in files}
     assert {name: used for name, used in by_file.items() if used} == {}

@@ -14,7 +14,6 @@ from onethrone.harness.results import verdict_file
 from tests.checker.history_builder import HistoryBuilder, good
 from tests.checker.shared_histories import (
     FAST,
-    about,
     checked,
     isolated_leader,
     led,
@@ -75,33 +74,33 @@ def test_a_custom_guarantee_rests_on_timing_unless_it_says_otherwise(tmp_path: P
 # ---- holding the faults ----------------------------------------------------------------------------------------------
 
 
-def late(builder: HistoryBuilder) -> list[float]:
-    """The first and the last time at which the watch says that the cluster is late; nothing if it never does."""
-    watch, ops, times_s = ConvergenceWatch(0.4), builder.ops, []
-    for now_ns in range(0, 60 * 10**9, 20_000_000):
-        while ops and ops[0].time <= now_ns:
+def assert_late(builder: HistoryBuilder, since_s: float = 0.0, until_s: float = 0.0) -> None:
+    """Asserts that the watch says "late" in this period, and at no other time. By default, it must never say so."""
+    watch, ops = ConvergenceWatch(0.4), builder.ops
+    # Each question takes time, so they are only dense around the two edges.
+    near_edges = [edge_s + offset_s for edge_s in (since_s, until_s) for offset_s in (-0.015, 0.015)]
+    for now_s in sorted([*near_edges, *(0.1 + step / 4 for step in range(240))]):
+        while ops and ops[0].time <= now_s * 1e9:
             watch.feed([ops.pop(0)])
-        if watch.is_late(now_ns):
-            times_s.append(now_ns / 1e9)
-    return times_s[:1] + times_s[-1:]
+        assert watch.is_late(round(now_s * 1e9)) is (since_s < now_s < until_s), now_s
 
 
 def test_faults_are_held_from_the_fast_deadline_until_the_cluster_converges_or_has_missed_the_users_own() -> None:
-    assert late(isolated_leader(**FAST)) == []
-    assert late(isolated_leader(elected_s=9.0, **FAST)) == [about(2.02 + 3), about(9.05)]
-    assert late(isolated_leader(elected_s=None, **FAST)) == [about(2.02 + 3), about(2.02 + 4 / 3 * 12)]
-    assert late(isolated_leader(steps_down_s=None, **FAST)) == [about(2.02 + 1.5), about(2.02 + 4 / 3 * 6)]
-    assert late(isolated_leader(elected_s=None)) == []
+    assert_late(isolated_leader(**FAST))
+    assert_late(isolated_leader(elected_s=9.0, **FAST), 2.02 + 3, 9.05)
+    assert_late(isolated_leader(elected_s=None, **FAST), 2.02 + 3, 2.02 + 4 / 3 * 12)
+    assert_late(isolated_leader(steps_down_s=None, **FAST), 2.02 + 1.5, 2.02 + 4 / 3 * 6)
+    assert_late(isolated_leader(elected_s=None))
 
 
 def test_faults_are_held_while_a_majority_with_a_leader_refuses_writes() -> None:
     builder = led(client_timeout_s=1, **FAST)
     for second in range(1, 10):
         builder.create(second, at=second, type="ok" if second in (1, 9) else "fail")
-    assert late(builder) == [about(1.01 + 3 + 1), about(9.0)]
+    assert_late(builder, 1.01 + 3 + 1, 9.0)
 
 
 def test_a_host_that_is_starved_for_ever_does_not_hold_the_faults_for_ever() -> None:
     builder = isolated_leader(elected_s=None, **FAST | {"bounds": FAST["bounds"] | {"boot_s": 3}})
     builder.add("n1", "info", "starved", {"late_ns": 150_000_000}, at=6.0)
-    assert late(builder) == [about(2.02 + 3), about(2.02 + 4 + 4 * 12)]
+    assert_late(builder, 2.02 + 3, 2.02 + 4 + 4 * 12)
