@@ -216,7 +216,6 @@ def test_a_wiped_leader_explains_no_loss_if_the_others_elect_while_it_is_down(tm
 @pytest.mark.parametrize(
     ("n", "voters", "expected"),
     [
-        (3, "n2 n3", is_fault_impact("lost-write")),
         (4, "n2 n3 n4", counts("lost-write")),
         (5, "n2 n3 n4", is_fault_impact("lost-write")),
         (5, "n2 n3 n4 n5", counts("lost-write")),

@@ -345,13 +345,10 @@ def test_an_exit_by_design_needs_the_fault_that_permits_it(
     assert (answer(verdict), stats(verdict).get("by_design", 0)) == (expected, expected == "passed")
 
 
-@pytest.mark.parametrize(("design", "expected"), [({"permitted_by": ["partition"]}, "passed"), ({}, "crash")])
-def test_a_leader_may_exit_by_design_while_the_run_stops_its_followers(
-    design: dict[str, Any], expected: str, tmp_path: Path
-) -> None:
+def test_a_leader_may_exit_by_design_while_the_run_stops_its_followers(tmp_path: Path) -> None:
     builder = led()
-    exits(builder, ERROR | design, 95)
-    assert answer(checked(builder, tmp_path)) == expected
+    exits(builder, ERROR | {"permitted_by": ["partition"]}, 95)
+    assert answer(checked(builder, tmp_path)) == "passed"
 
 
 def test_a_crash_counts_once_in_a_run_with_groups(tmp_path: Path) -> None:

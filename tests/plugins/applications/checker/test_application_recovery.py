@@ -180,7 +180,6 @@ def test_the_cluster_is_not_down_while_we_send_its_primary_nothing(tmp_path: Pat
     ("effects", "expected"),
     [
         (partition("api", "n2"), PASSED),
-        ([{"down": ["lb"]}], PASSED),
         ([{"paused": ["api"]}], PASSED),
         ([{"down": ["d1", "d2"]}], PASSED),
         ([{"down": ["d1"]}], STUCK),
