@@ -145,6 +145,7 @@ def test_a_suite_that_does_not_use_the_plug_in_loads_two_modules_and_keeps_its_o
     assert not (project.folder / "results").exists()
 
 
+@pytest.mark.slow
 def test_options_add_up_and_mistakes_are_explained_and_old_runs_are_removed(project: Project) -> None:
     project.write("pytest.ini", "[pytest]\nonethrone_system = ini\nonethrone_hosts = lab:1\nonethrone_keep_runs = 1")
     project.write(

@@ -113,6 +113,7 @@ def test_a_history_does_not_name_the_guarantees_of_unused_plugins() -> None:
     assert run_op.with_plugins(value, ["queue"]) == value | {"plugins": ["queue"]}
 
 
+@pytest.mark.slow
 def test_checking_a_plain_history_and_printing_its_conclusion_load_no_plugin() -> None:
     program = """
 import pathlib, sys

@@ -7,6 +7,8 @@ from collections import Counter
 from collections.abc import Callable
 from itertools import pairwise
 
+import pytest
+
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.random_membership_changes import RandomChanges
 from tests.checker.referee.case import Case, parse
@@ -78,6 +80,7 @@ FEATURES: dict[str, Callable[[Sample], bool]] = {
 }
 
 
+@pytest.mark.slow
 def test_some_random_histories_have_each_feature_and_some_lack_it() -> None:
     counts: Counter[str] = Counter()
     for seed in range(HISTORIES):

@@ -73,6 +73,7 @@ def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) ->
     assert compare(GENERATORS["primaries"](seed), tmp_path / "history.jsonl")[1] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("histories", "seed"),
     [
@@ -107,6 +108,7 @@ def test_they_agree_on_rare_histories(histories: str, seed: int, tmp_path: Path)
 
 
 @pytest.mark.needs_plugins
+@pytest.mark.slow
 def test_a_correct_primary_has_only_the_costs_of_its_settings(answers: Answers) -> None:
     harmless = {"lost-write", "two-primaries", "did-not-rejoin", "outcome"}
     for path in (path for path in answers if path.stem.startswith("primaries")):

@@ -139,6 +139,7 @@ def test_waits_for_a_cpu_that_are_reported_after_the_deadline_also_give_more_tim
     assert ending(builder, 2.0) == (DEADLINE_PASSED, about(2.02 + 4 / 3 * CONVERGENCE_S + 2.25))
 
 
+@pytest.mark.slow
 def test_a_host_that_is_starved_for_ever_does_not_hold_the_run_for_ever() -> None:
     builder = isolated_leader(elected_s=None, bounds={"boot_s": 3.0})
     builder.add("n1", "info", "starved", {}, at=3.0)
@@ -375,6 +376,7 @@ def test_the_same_gray_failure_is_waited_out_only_once(shape: str, wait_s: float
     assert ending(builder, 2.0, next_s=20.0) == (DEADLINE_PASSED, about(20.02 + wait_s))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("phase", "end_s"), [("storm", 10.0), ("everyone", 2.02 + 40)])
 def test_servers_that_crash_at_each_start_get_one_boot_and_in_the_end_one_deadline(phase: str, end_s: float) -> None:
     builder = led(bounds={"convergence_s": 30.0, "stepping_down_s": 30.0, "boot_s": 5.0})

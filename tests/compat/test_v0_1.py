@@ -111,6 +111,7 @@ def test_every_history_gets_the_verdict_that_0_1_gave_it_by_the_same_ops(results
     assert json.loads(bare)["counts"]["faults"] == read(packed(results) / "results.json")["counts"]["faults"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("find", [hosts_run, planted, packed, canary])
 def test_a_report_is_written_again_from_what_0_1_kept(find: Any, results: Path, tmp_path: Path) -> None:
     run, then = find(results), read(find(results) / "results.json")

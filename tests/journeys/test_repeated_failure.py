@@ -20,6 +20,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verbosity", ["--quiet", "-v"])
 def test_a_pass_says_that_the_failure_was_not_reproduced(verbosity: str, monkeypatch: pytest.MonkeyPatch) -> None:
     end_every_run_like(of_campaign(True), monkeypatch)

@@ -322,7 +322,16 @@ def test_it_is_read_through_the_api(kind: str, make: Callable[[str], Run]) -> No
     assert {election.group for election in loaded.elections} <= set(loaded.verdict.groups or [None])
 
 
-@pytest.mark.parametrize(("kind", "column"), cells(*ERRORS, but=("api",)))
+def refusals_by_tier() -> list[object]:
+    """A refusal is cheap, but making its run is not.  The second tier makes the other kinds of run anyway."""
+    first_tier = ("own server on hosts", *FIRST_TIER_KINDS)
+    return [
+        pytest.param(kind, column, marks=[] if kind in first_tier else pytest.mark.slow)
+        for kind, column in cells(*ERRORS, but=("api",))
+    ]
+
+
+@pytest.mark.parametrize(("kind", "column"), refusals_by_tier())
 def test_it_is_refused(kind: str, column: str, make: Callable[[str], Run]) -> None:
     result = command(column, make(kind)).expect(254)
     assert ERRORS[CELLS[kind, column]] in result.stderr

@@ -95,12 +95,14 @@ def test_the_suggested_commands_keep_the_options_that_changed_the_verdict(run: P
         assert f"onethrone run --schedule {run} --fail-on all" in Path(name).read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_a_run_records_its_policy_and_so_does_its_repetition() -> None:
     first = onethrone("simulate", "--seed", 1, *short_run(Path()), "--fail-on", "all", "--json").folder
     again = onethrone("simulate", "--schedule", first, "--accept", "crash", "--json").folder
     assert run_op.fields_of(again)["warning_policy"] == {"fail_on": ["all"], "accept": ["crash"]}
 
 
+@pytest.mark.slow
 def test_the_other_views_show_the_warning(run: Path) -> None:
     details = onethrone("check", run, "-v").expect(0).stdout
     assert "Roles before these events" in details.partition("Warning lost-write: seen 1 time")[2]
@@ -136,6 +138,7 @@ def test_the_generated_test_fails_only_with_fail_on(
         names["test_no_lost_write"]({"fail_on": fail_on})
 
 
+@pytest.mark.slow
 def test_a_shrunk_warning_is_packed_and_comes_back(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     end_every_run_like(run, monkeypatch)
     shrunk = onethrone("shrink", run, "--trust", "--runs", 1, "--out", "small").expect(0).stdout

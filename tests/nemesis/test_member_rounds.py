@@ -28,6 +28,7 @@ def changes_of(schedule: Schedule) -> list[FaultSpec]:
     return [fault for fault in schedule.faults if fault.type in MEMBERSHIP_FAULT_TYPES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", [3, 5])
 @pytest.mark.parametrize(
     "changes", [MembershipOptions(), MembershipOptions(spares=0), MembershipOptions(spares=1, same_host=False)], ids=str

@@ -38,6 +38,7 @@ def test_a_degraded_server_comes_first_only_in_pairs_that_overlap() -> None:
     assert generator.generate(1, VOTERS, chosen=["disk-leader-then-crash-same"]).faults
 
 
+@pytest.mark.slow
 def test_the_first_pairs_cover_all_roles_and_every_pair_gets_its_turn() -> None:
     possible, attempts, rng = possible_pairs(VOTERS), Counter[str](), random.Random(1)
     attempts.update(least_tried(possible, attempts, rng, 30))

@@ -118,6 +118,7 @@ def test_a_default_schedule_has_time_for_a_held_failover_and_faults_of_the_coord
     assert [(fault.targets, fault.shape) for fault in ran.faults if fault.for_s is None] == [("leader", "isolate")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("primary", "view"),
     [

@@ -39,6 +39,7 @@ def names(schedule: Schedule) -> list[str]:
     return [each.partition(".")[0] for each in dict.fromkeys(fault.scenario for fault in schedule.faults) if each]
 
 
+@pytest.mark.slow
 @given(
     st.integers(0, 2**31 - 1),
     st.integers(3, 51),

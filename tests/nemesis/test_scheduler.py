@@ -231,6 +231,7 @@ def test_at_one_instant_first_come_the_stops_then_the_phase_then_the_starts() ->
 ANSWERS = st.sampled_from([YES, YES, YES, NO, NOBODY_KNOWS])
 
 
+@pytest.mark.slow
 @given(st.data(), st.integers(0, 1000))
 def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_is_left(
     data: st.DataObject, seed: int

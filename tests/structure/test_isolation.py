@@ -53,6 +53,7 @@ WORKING = Plugin(name="a_working", summary="", checks=(TidyChecks,), fault_types
 CLASHING = Plugin(name="a_clashing", summary="", checks=(TidyChecks,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [

@@ -199,6 +199,7 @@ def test_all_labs_together_shrink_for_a_quarter_of_the_campaign_and_one_failure_
         assert (taken and worker.limit_s) == limit_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("spent_s", "limit_s"), [(0, 120), (60, 120), (90, 60), (120, None)])
 def test_a_shrink_beside_other_runs_costs_half_of_its_time(
     tmp_path: Path, spent_s: float, limit_s: float | None

@@ -301,6 +301,7 @@ def start_rerun(state: CampaignState, left_s: float) -> tuple[str, JobSpec]:
     return " ".join(fault.id for fault in schedule.faults), read_spec(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("left_s", "kept", "valid"), [(3600, "f1 f2 f3 f4", True), (260, "f1 f2 f3", True), (160, "f2 f3", "unknown")]
 )

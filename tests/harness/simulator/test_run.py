@@ -198,6 +198,7 @@ def test_a_server_that_starts_again_may_die_once_more_before_the_fault_ends() ->
 # ---- the recovery phases ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_run_ends_with_majority_recovery_and_then_full_recovery() -> None:
     run = simulate(2)
     phases = {op.value["phase"]: op.time for op in run.ops if op.f == "phase"}

@@ -63,6 +63,7 @@ def test_a_new_leader_serves_after_kill_9_and_the_killed_server_rejoins(three: S
         assert set(client.get_children("/")) >= {"before", "after"}
 
 
+@pytest.mark.slow
 def test_what_was_acknowledged_outlives_kill_9_of_all_servers_at_once(three: Servers) -> None:
     three.wait_until_all_serve()
     with three.client("n2") as client:
@@ -194,6 +195,7 @@ def test_a_leader_that_is_asked_to_cede_leads_no_more_in_that_epoch_and_a_follow
     three.wait_until_all_serve()
 
 
+@pytest.mark.slow
 def test_a_lone_server_does_not_serve_and_says_so_and_its_clients_are_closed(three: Servers) -> None:
     leader = three.wait_until_all_serve()
     followers = [host for host in three.hosts if host != leader]
@@ -302,6 +304,7 @@ def test_a_long_log_becomes_a_snapshot_from_which_servers_restart_and_are_synchr
                 assert digest(effects) == entry.effects, entry
 
 
+@pytest.mark.slow
 def test_what_a_peer_sends_before_the_core_has_started_waits_for_the_start(tmp_path: Path) -> None:
     """We listen before we start, since a port in use has to be known first; a peer may be quick."""
     place = network()

@@ -172,6 +172,7 @@ def test_a_write_that_fails_stops_the_server_at_once_with_10(one: One) -> None:
         process.kill()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("file_bytes", "expected"), [(0, "File too large"), (100, "events: short write")])
 def test_a_disk_that_is_full_at_the_start_ends_with_10_and_one_line_that_says_so(
     one: One, file_bytes: int, expected: str

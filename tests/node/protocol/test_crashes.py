@@ -25,6 +25,7 @@ def effects_of_an_election(seed: int) -> dict[int, int]:
     return {sid: sum(server_id == sid for _, server_id, _ in world.trace) for sid in world.hosts}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sid", [1, 2, 3])
 def test_a_crash_between_any_two_effects_of_an_election_is_survived(sid: int) -> None:
     """Restarted at once, and in other runs after the others went on; every guarantee holds all the way."""

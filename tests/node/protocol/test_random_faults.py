@@ -23,6 +23,7 @@ def test_random_faults_violate_no_guarantee() -> None:
             raise AssertionError(f"seed {seed}: {violated}") from violated
 
 
+@pytest.mark.slow
 def test_random_faults_violate_no_guarantee_when_logs_become_snapshots() -> None:
     """With a snapshot every few transactions SNAP is as common as DIFF."""
     coverage_points: set[str] = set()

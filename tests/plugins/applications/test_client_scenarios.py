@@ -37,6 +37,7 @@ def names(schedule: Schedule) -> list[str]:
     return list(dict.fromkeys(fault.scenario.partition(".")[0] for fault in schedule.faults if fault.scenario))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("context", "impossible"),
     [

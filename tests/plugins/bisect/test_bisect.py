@@ -221,6 +221,7 @@ def test_wrong_input_is_refused_before_anything_is_made(
     assert not (tmp_path / "results").exists()
 
 
+@pytest.mark.slow
 def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
     failed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

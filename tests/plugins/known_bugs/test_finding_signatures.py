@@ -378,6 +378,7 @@ def test_redis_refuses_writes_only_after_the_primarys_own_sync_failed(
     assert (title_of(run) is not None) == is_known
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "edit", "title"),
     [

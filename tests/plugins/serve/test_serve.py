@@ -127,6 +127,7 @@ def test_a_page_that_did_not_change_is_not_sent_again(server: ResultsServer) -> 
 # ---- the run in progress -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_run_that_continues_is_shown_as_its_history_grows(server: ResultsServer, results: Path) -> None:
     lines = (HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_text().splitlines(keepends=True)
     assert get(server, "/live/").body.count("No run is in progress") == 1

@@ -103,6 +103,7 @@ def test_a_library_is_imported_once_but_the_users_own_module_by_each_driver() ->
         assert polled(server)[2:] == [str(library), "with", "arguments"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [

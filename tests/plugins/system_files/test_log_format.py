@@ -184,6 +184,7 @@ _CONDITIONS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(_CONDITIONS)
 def test_the_quick_search_hides_no_match_of_a_json_pattern(condition: str) -> None:

@@ -268,6 +268,7 @@ def test_secrets_in_commands_and_copied_files_come_back(monkeypatch: pytest.Monk
     assert "me:from-the-shell@db" in got
 
 
+@pytest.mark.slow
 @pytest.mark.needs_plugins
 def test_a_default_a_number_an_inline_key_and_a_chosen_build_come_back(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("other.toml").write_text(f"""{PATTERNS}

@@ -59,6 +59,7 @@ def like_hosts(run: Path, folder: Path) -> Path:
     return folder
 
 
+@pytest.mark.slow
 def test_what_is_left_is_an_ordinary_run_that_violates_the_same_guarantee(shrunk: ShrinkResult, run: Path) -> None:
     assert shrunk.guarantee == GUARANTEE
     assert shrunk.faults <= 6 < shrunk.faults_before == len(schedules.load(run / "schedule.json").faults)
@@ -71,6 +72,7 @@ def test_what_is_left_is_an_ordinary_run_that_violates_the_same_guarantee(shrunk
     assert not shrunk.interrupted
 
 
+@pytest.mark.slow
 def test_the_explanation_says_who_led_what_went_wrong_and_what_was_violated(shrunk: ShrinkResult) -> None:
     assert (shrunk.folder / "explanation.txt").read_text(encoding="utf-8").strip() == shrunk.explanation
     opening, *lines = shrunk.explanation.splitlines()
@@ -79,6 +81,7 @@ def test_the_explanation_says_who_led_what_went_wrong_and_what_was_violated(shru
     assert "n3 is killed" in lines[1]
 
 
+@pytest.mark.slow
 def test_the_emitted_test_says_how_to_install_onethrone_and_imports_only_its_public_module(
     shrunk: ShrinkResult,
 ) -> None:

@@ -67,6 +67,7 @@ def test_unsynced_writes_outlive_a_kill_and_what_outlives_a_power_cut_is_durable
     assert files_in(trial.data) == {"log": b"a", "vote": b"1"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("has_power", "lost_bytes"), [(True, 0), (False, 2)])
 def test_no_held_sync_completes_once_the_power_is_off(trial: Trial, has_power: bool, lost_bytes: int) -> None:
     run(trial, "os.fsync(write('log', b'a'))")

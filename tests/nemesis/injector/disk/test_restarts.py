@@ -71,6 +71,7 @@ def test_no_signal_fails_a_call_before_during_or_after_a_fault(trial: Trial, bui
         assert "lost_bytes" in trial.cut()
 
 
+@pytest.mark.slow
 def test_a_traced_server_stands_still_in_a_pause_and_goes_on_after_it(trial: Trial) -> None:
     trial.start(sys.executable, "-S", f"{SOURCES}/server.py")
     wait_for(trial.output.read_text, "it runs")

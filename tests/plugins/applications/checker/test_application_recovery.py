@@ -414,6 +414,7 @@ LATE_ERRORS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", LATE_ERRORS)
 def test_the_run_watches_late_errors_until_it_knows_whether_they_last(case: str, tmp_path: Path) -> None:
     behavior, limit, expected, latest_s = LATE_ERRORS[case]

@@ -170,6 +170,7 @@ def as_it_runs(schedule: Schedule) -> list[FaultSpec]:
     return [fault for fault in cursor.recorded().faults if fault.for_s is not None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stores", [0, 1, 3])
 def test_a_default_run_has_every_basic_scene_in_an_order_of_its_seed(stores: int) -> None:
     firsts = set()
@@ -188,6 +189,7 @@ def test_a_default_run_has_every_basic_scene_in_an_order_of_its_seed(stores: int
     assert len(firsts) >= 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stores", [0, 1, 3])
 def test_a_long_run_has_every_fault_type_and_pairs_and_is_a_valid_file(stores: int) -> None:
     roles = LeaseRoles(stores, 3, USUAL, USUAL)
