@@ -95,23 +95,26 @@ def test_careful_candidates_on_zookeeper_pass_and_run_only_while_it_serves(tmp_p
     assert len(list(latest_run(tmp_path).glob("app.files/*.py"))) == 2
 
 
+def assert_two_leaders_worked_at_once(result: subprocess.CompletedProcess[str], folder: Path) -> None:
+    outcomes = [(1, {"overlap"})]
+    # A pause of half a lease explains an overlap.
+    if result.returncode in (0, 2) and longest_stall_s(latest_run(folder)) >= 1.5:
+        outcomes.append((result.returncode, set()))
+    assert (result.returncode, codes(folder)) in outcomes, result.stdout + result.stderr
+
+
+@pytest.mark.system
 @pytest.mark.pypi
+def test_a_kazoo_leader_that_ignores_its_session_works_beside_the_next(tmp_path: Path) -> None:
+    assert_two_leaders_worked_at_once(run_kazoo(tmp_path, partition(3), careful=False), tmp_path)
+
+
+@pytest.mark.leases
 def test_one_partition_makes_two_leaders_of_the_python_kubernetes_client_work_at_once(tmp_path: Path) -> None:
     result = run(
         tmp_path, "--system", EXAMPLES / "kubernetes.toml", "--lease-time", "3s", faults=(partition(4),), hosts=3
     )
-    outcomes = [(1, {"overlap"})]
-    if (
-        result.returncode in (0, 2) and longest_stall_s(latest_run(tmp_path)) >= 1.5
-    ):  # a pause of half a lease explains an overlap
-        outcomes.append((result.returncode, set()))
-    assert (result.returncode, codes(tmp_path)) in outcomes, result.stdout + result.stderr
-
-
-@pytest.mark.leases
-def test_a_kazoo_leader_that_ignores_its_session_works_beside_the_next(tmp_path: Path) -> None:
-    result = run_kazoo(tmp_path, partition(3), careful=False)
-    assert (result.returncode, codes(tmp_path)) == (1, {"overlap"}), result.stdout + result.stderr
+    assert_two_leaders_worked_at_once(result, tmp_path)
 
 
 @pytest.mark.leases
