@@ -31,8 +31,9 @@ def as_a_user(folder: Path, sub_ids: str, program: str, before: str = ":") -> su
         (folder / name).write_text(Path("/etc", name).read_text() + line + "\n")
     for name in ("subuid", "subgid"):
         (folder / name).write_text(sub_ids)
-    # The repository may be where only root can read.
-    shutil.copytree(ROOT / "onethrone", folder / "code" / "onethrone")
+    # The repository may be where only root can read.  Copying is slow, so tests may share the folder.
+    if not (folder / "code").exists():
+        shutil.copytree(ROOT / "onethrone", folder / "code" / "onethrone")
     folder.chmod(0o755)
     (folder / "program.py").write_text(program)
     mounts = "; ".join(

@@ -56,7 +56,7 @@ with open("/proc/sys/user/max_{kind}_namespaces", "w") as file:  # it applies to
 DROP_ROOT = "import os; os.setgroups([]); os.setgid(4242); os.setuid(4242)\n"
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def folder() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="onethrone-") as made:
         yield Path(made)
