@@ -258,6 +258,7 @@ def test_a_run_on_a_lab(user: User) -> None:
     assert "<style>" in (run / "report.html").read_text(encoding="utf-8")
 
 
+@pytest.mark.long_journey  # `make suite NAME=wheel` runs it too
 @pytest.mark.lab
 @pytest.mark.pypi
 def test_a_lab_runs_on_a_python_in_the_home_folder(wheel: Path) -> None:

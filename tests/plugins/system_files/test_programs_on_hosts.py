@@ -114,6 +114,7 @@ def test_one_error_names_what_each_host_cannot_run(lab: Lab, remotes: dict[str, 
         leftovers.clean(remote, STATE_DIRECTORY)
 
 
+@pytest.mark.long_journey
 def test_uploaded_releases_are_mixed_recorded_and_bisected(tmp_path: Path) -> None:
     path = write_toy(tmp_path, {"1.1": CORRECT, "1.2": USURPER, "1.3": FOREIGN_ELF})
     results = ("--results", tmp_path / "results")
