@@ -43,12 +43,14 @@ class ComposeConfig(NamedTuple):
         written: The project before variables and `env_file` were substituted.
         variables: The environment, with what `.env` adds.
         notes: What Compose did that you might not expect.
+        overrides: The paths of the override files that were merged into the project.
     """
 
     model: dict[str, Any]
     written: dict[str, Any]
     variables: dict[str, str]
     notes: list[str]
+    overrides: list[str]
 
 
 def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
@@ -86,7 +88,7 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
     model = _with_binds(json.loads(resolved.stdout), path)
     _drop_ignored_permissions(model)
-    return ComposeConfig(model, json.loads(written.stdout or "{}"), variables, notes)
+    return ComposeConfig(model, json.loads(written.stdout or "{}"), variables, notes, list(map(str, overrides)))
 
 
 def _drop_ignored_permissions(model: dict[str, Any]) -> None:

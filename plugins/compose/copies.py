@@ -50,6 +50,8 @@ class Header(msgspec.Struct, frozen=True):
     """The `variables` whose values were masked in the run's output."""
     settings: dict[str, str] = {}
     """The variables that the user gave as settings.  The copy has them filled in."""
+    overrides: list[str] = []
+    """The paths of the override files that were merged into the original."""
 
 
 class Copy(NamedTuple):

@@ -25,7 +25,7 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.errors import UsageError
 from onethrone.harness.util import masking
 from onethrone.harness.util.filesystem import files, private_files
-from onethrone.plugins.compose import config, copies, keys, model, mounts, secrets
+from onethrone.plugins.compose import builds, config, copies, keys, model, mounts, secrets
 from onethrone.plugins.compose.copies import Copy, Header
 from onethrone.plugins.compose.keys import NotedKey, Rule
 from onethrone.plugins.compose.model import Model
@@ -122,7 +122,7 @@ def _read(path: Path, settings: tuple[tuple[str, str], ...], *_: object) -> Proj
     else:
         saved, separator, whole = _read_original(path, dict(settings))
         values, from_shell, variables = separator.values, separator.harmless_in(os.environ), sorted(separator.used)
-    services = model.services(whole, saved.header.origin, saved.trees, values)
+    services = model.services(whole, builds.command(whole, saved.header), saved.trees, values)
     return Project(
         name=whole.name,
         services=services,
@@ -155,6 +155,7 @@ def _read_original(path: Path, settings: Mapping[str, str]) -> tuple[Copy, secre
     _hide(separator.variables, loaded.written, str(path))
     _validate(secrets.substitute(loaded.model, {}), path)
     document = msgspec.to_builtins(msgspec.convert(loaded.model, Model, strict=False))
+    notes = [*loaded.notes, *builds.name_images(document)]
     document["services"] = {name: separator.service(name, each) for name, each in document["services"].items()}
     for key in {"secrets", "configs"} & document.keys():
         document[key] = {name: _content(key, name, each, separator, loaded) for name, each in document[key].items()}
@@ -171,10 +172,11 @@ def _read_original(path: Path, settings: Mapping[str, str]) -> tuple[Copy, secre
     missing = [source for source in small if not (os.path.lexists(source) or path.parent in Path(source).parents)]
     header = Header(
         origin=str(path),
-        notes=[*loaded.notes, *_assumptions(whole, loaded.written, missing), *keys.notes(keys.findings(loaded.model))],
+        notes=[*notes, *_assumptions(whole, loaded.written, missing), *keys.notes(keys.findings(loaded.model))],
         variables=list(separator.values),
         masked=masked,
         settings=dict(settings),
+        overrides=loaded.overrides,
         mounts={source: {name: file.mode for name, file in tree.items()} for source, tree in small.items()},
     )
     return Copy(document, header, small), separator, whole

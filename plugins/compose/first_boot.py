@@ -244,11 +244,12 @@ def _cache_path(file: SystemFile, project: Project) -> Path:
 
 
 def _digests(project: Project, members: Collection[str]) -> list[str]:
-    """Fetches or builds every service's image, and returns their hashes. Raises UnavailableProgram."""
+    """Fetches every service's image, and returns their hashes. Raises UnavailableProgram."""
+    builds: dict[str, str] = {}
+    for service in project.services.values():  # often, only one of the services that share an image has `build`
+        builds[service.container.image] = builds.get(service.container.image) or service.container.build
     digests = []
-    for image, build in sorted(
-        {service.container.image: service.container.build for service in project.services.values()}.items()
-    ):
+    for image, build in sorted(builds.items()):
         try:
             with images.fetched(image, platform.machine(), build=build) as tree:
                 digests.append(tree.sha256)

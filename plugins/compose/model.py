@@ -7,7 +7,6 @@ import hashlib
 import os
 import posixpath
 import re
-import shlex
 import stat
 from collections.abc import Iterator, Mapping
 from typing import Annotated
@@ -309,17 +308,17 @@ class Model(_Table, frozen=True):
                 yield key, mount, contents.get(grant.source, Content())
 
 
-def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, Service]:
+def services(model: Model, build: str, trees: Mapping[str, Tree], secrets: Mapping[str, str]) -> dict[str, Service]:
     """Converts a project into one `Service` per container, by container name.
 
-    `path` is the original Compose file. `trees` has the saved mounts by source path, and `secrets` has the secret
-    values by variable.
+    `build` is the command that builds the project's images. `trees` has the saved mounts by source path, and `secrets`
+    has the secret values by variable.
     """
     volumes = _volumes(model, trees, secrets)
     return {
         own: Service(
             name=own,
-            container=_container(model, name, number, volumes[name], path),
+            container=_container(model, name, number, volumes[name], build),
             aliases=tuple(alias for alias in dict.fromkeys(model.aliases_of(name, number)) if alias and alias != own),
             ports=tuple(dict.fromkeys(_ports(entry))),
             published_ports=_published_ports(entry),
@@ -337,12 +336,12 @@ def services(model: Model, path: str, trees: Mapping[str, Tree], secrets: Mappin
     }
 
 
-def _container(model: Model, name: str, number: int, volumes: list[Volume], path: str) -> Container:
-    """Returns the container for replica `number` (from 1) of the service `name` in the Compose file `path`."""
+def _container(model: Model, name: str, number: int, volumes: list[Volume], build: str) -> Container:
+    """Returns the container for replica `number` (from 1) of the service `name`."""
     entry, own = model.services[name], model.containers_of(name)[number - 1]
     return Container(
         image=model.image_of(name),
-        build=shlex.join(["docker", "compose", "-f", path, "build"]) if entry.build else "",
+        build=build if entry.build else "",
         entrypoint=None if entry.entrypoint is None else tuple(entry.entrypoint),
         command=None if entry.command is None else tuple(entry.command),
         environment={key: value for key, value in entry.environment.items() if value is not None},

@@ -10,7 +10,8 @@ The first of these that applies is the image's source:
 3.  The registry.
 
 A name can move, so each call asks the source which image has it now.  Only an image that is new to the cache is copied.
-If a registry gives no answer, the tag keeps the digest that it last had.
+If a registry gives no answer, the tag keeps the digest that it last had.  If a store gives none, the next source may
+have an older image with that name, so we tell the user.
 """
 
 from __future__ import annotations
@@ -40,6 +41,10 @@ REFRESH_S = 10
 DOCKER_HUB_REFRESH_S = 3600
 """Minimum seconds between two lookups of a tag on Docker Hub, which counts each as a pull. Campaigns have many runs."""
 _PODMAN_CONFIGS = ("~/.config/containers/storage.conf", "/etc/containers/storage.conf")
+_NO_SUCH_IMAGE = re.compile(r"no such image|image not known", re.IGNORECASE)
+"""How Docker and podman say that they lack an image. Their exit code is the same as for other errors."""
+_announced: set[str] = set()
+"""The notices that were printed. One command fetches each image several times."""
 
 Fetched = contextlib.AbstractContextManager[ProgramTree]
 
@@ -63,11 +68,56 @@ def fetched(image: str, machine: str, pins: Sequence[str] = (), build: str = "")
         raise UnavailableProgram(problem)
     if (name := reference.parse(image)) is None:
         return _from_archive(Path(image), machine)
-    for engine in _engines(name):
-        if image_id := _id_in_store(engine, image, machine):
-            return _from_store(engine, image, image_id, machine)
     matches = (re.fullmatch(f"{re.escape(image)}@({reference.DIGEST})", pin) for pin in pins)
-    return _from_registry(image, name, machine, next((match[1] for match in matches if match), ""), build)
+    return _by_name(image, name, machine, next((match[1] for match in matches if match), ""), build)
+
+
+@contextlib.contextmanager
+def _by_name(image: str, name: Reference, machine: str, pin: str, build: str) -> Iterator[ProgramTree]:
+    """Yields an image from the first store that has it, or else from its registry."""
+    skipped: list[UnavailableProgram] = []
+    with contextlib.ExitStack() as stack:
+        for origin in _engines(name):
+            try:
+                image_id = _id_in_store(origin, image, machine)
+            except UnavailableProgram as error:
+                skipped.append(error)
+                continue
+            if image_id:
+                tree = stack.enter_context(_from_store(origin, image, image_id, machine))
+                break
+        else:
+            origin = name.registry
+            try:
+                tree = stack.enter_context(_from_registry(image, name, machine, pin))
+            except UnavailableProgram as error:
+                raise _not_found(image, build, skipped, error) from None
+        if skipped and not (name.digest or pin):  # a digest means the same image in every source
+            notice = f"using {image} from {origin}, because {skipped[0].message}"
+            progress.current().log(notice, is_detail=notice in _announced)
+            _announced.add(notice)
+        yield tree
+
+
+def _not_found(
+    image: str, build: str, skipped: Sequence[UnavailableProgram], pull: UnavailableProgram
+) -> UnavailableProgram:
+    """Returns the error for an image that no source provided. `skipped` says why stores could not be used."""
+    if skipped:
+        problems = [error.message for error in (*skipped, pull)]
+        remedies = [error.remedy for error in skipped]
+        if not build:
+            remedies.append(pull.remedy)
+    elif build:
+        problems = [f"neither Docker nor podman has the image {image}, and Onethrone does not build images"]
+        problems.append(pull.message)
+        remedies = [f"To build it, run: {build}"]
+    elif shutil.which("docker"):
+        problems = [f"the image {image} is not in Docker's local storage", pull.message]
+        remedies = ["If you have already built it, compare its name and tag with: docker images", pull.remedy]
+    else:
+        return pull
+    return UnavailableProgram("\n".join(problems), remedy="\n  ".join(filter(None, remedies)))
 
 
 def _cached(image: str, origin: str, request: Sequence[str], fill: Callable[[Workspace, Path], Contents]) -> Fetched:
@@ -123,15 +173,53 @@ def _podman_may_have(name: Reference) -> bool:
     return False
 
 
+def is_stored(image: str) -> bool:
+    """Returns True if Docker or podman says that it has an image with this name, for any platform."""
+    if (name := reference.parse(image)) is None:
+        return False
+    for engine in _engines(name):
+        with contextlib.suppress(UnavailableProgram):  # `fetched` reports an engine that does not answer
+            if _look_up(engine, image):
+                return True
+    return False
+
+
 def _id_in_store(engine: str, image: str, machine: str) -> str:
-    """Returns the image's ID in Docker or podman, or "" if the engine is down or has no such image for `machine`."""
+    """Returns the image's ID in Docker or podman, or "" if the engine has no image with this name.
+
+    Raises UnavailableProgram if the engine does not answer, or if its image is not for `machine`.
+    """
+    if (stored := _look_up(engine, image)) is None:
+        return ""
+    image_id, architecture = stored
+    if architecture != unpacking.architecture_of(machine):
+        raise unpacking.wrong_platform(f"{image} in {engine}", machine)
+    return image_id
+
+
+def _look_up(engine: str, image: str) -> tuple[str, str] | None:
+    """Returns the ID and architecture of an engine's image, or None if it has none. Raises UnavailableProgram."""
     command = [engine, "image", "inspect", "--format", "{{.Id}} {{.Architecture}}", image]
     try:
-        answer = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=ANSWER_S, check=True)
-    except (OSError, subprocess.SubprocessError):
-        return ""
-    match = re.fullmatch(r"(?:sha256:)?([0-9a-f]{64}) (\w+)\s*", answer.stdout.decode(errors="replace"))
-    return match[1] if match and match[2] == unpacking.architecture_of(machine) else ""
+        with progress.working(f"looking up {image} in {engine}", at_most_s=ANSWER_S):
+            answer = subprocess.run(
+                command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=ANSWER_S, check=False
+            )
+    except subprocess.TimeoutExpired:
+        raise _no_answer(engine, image, f"timeout after {ANSWER_S} s") from None
+    except OSError as error:
+        raise _no_answer(engine, image, str(error)) from None
+    if answer.returncode and _NO_SUCH_IMAGE.search(answer.stderr):
+        return None
+    if not (match := re.fullmatch(r"(?:sha256:)?([0-9a-f]{64}) (\w*)\s*", answer.stdout)):
+        raise _no_answer(engine, image, unpacking.reason(answer.stderr or answer.stdout))
+    return match[1], match[2]
+
+
+def _no_answer(engine: str, image: str, reason: str) -> UnavailableProgram:
+    """Returns the error for an engine that could not say whether it has an image."""
+    remedy = f"If the image is in {engine}, check that `{engine} images` works for this user, without sudo."
+    return UnavailableProgram(f"{engine} could not look up the image {image}: {reason}", remedy=remedy)
 
 
 def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched:
@@ -151,11 +239,8 @@ def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched
 
 
 @contextlib.contextmanager
-def _from_registry(image: str, name: Reference, machine: str, pin: str, build: str) -> Iterator[ProgramTree]:
-    """Yields an image from a registry: by the digest in its name, or else the `pin` digest, or else its tag.
-
-    If the tag cannot be pulled, the error suggests the `build` command, if there is one.
-    """
+def _from_registry(image: str, name: Reference, machine: str, pin: str) -> Iterator[ProgramTree]:
+    """Yields an image from a registry: by the digest in its name, or else the `pin` digest, or else its tag."""
 
     def at(digest: str) -> ProgramTree:
         return stack.enter_context(
@@ -174,16 +259,7 @@ def _from_registry(image: str, name: Reference, machine: str, pin: str, build: s
                 progress.current().announce(
                     f"the plan pins {pin[:19]}, which is not available, so the tag is used instead: {error.message}"
                 )
-        try:
-            tree = tree or _at_tag(image, name, machine, at)
-        except UnavailableProgram as error:
-            if not build:
-                raise
-            problem = (
-                f"neither Docker nor podman has the image {image}, and Onethrone does not build images\n{error.message}"
-            )
-            raise UnavailableProgram(problem, remedy=f"To build it, run: {build}") from None
-        yield tree
+        yield tree or _at_tag(image, name, machine, at)
 
 
 def _at_tag(image: str, name: Reference, machine: str, at: Callable[[str], ProgramTree]) -> ProgramTree:

@@ -61,6 +61,13 @@ def for_hosts(name: Name) -> Program:
     return Program(name, conda=name)
 
 
+def users_compose() -> list[str]:
+    """Returns the Compose command to suggest to the user. Debian 12 has `docker-compose`, but no `docker compose`."""
+    if shutil.which("docker-compose") and not _is_recent_compose(["docker", "compose"]):
+        return ["docker-compose"]
+    return ["docker", "compose"]
+
+
 def container_init() -> str:
     """Returns the path of a static init program for `init: true`, such as Docker's own, or "" if none is installed."""
     folders = [os.environ.get("PATH", ""), "/usr/libexec/docker", "/usr/lib/docker", "/usr/libexec/podman"]

@@ -1,4 +1,4 @@
-"""Runs of Compose files in a test's own folder.  Import the fixtures `elsewhere` and `served` by name."""
+"""Runs of Compose files in a test's own folder.  Import the fixtures `elsewhere`, `engine` and `served` by name."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import pytest
 
 from onethrone.checker.history import read
 from tests.support import images
+from tests.support.docker_engine import Engine, docker_engine
 from tests.support.images import Registry
 from tests.support.lab_runs import latest_run, onethrone
 
@@ -32,6 +33,14 @@ until = "converged"
 def served() -> Iterator[Registry]:
     with images.registry() as registry:
         yield registry
+
+
+@pytest.fixture
+def engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[Engine]:
+    with docker_engine() as running:
+        for name, value in running.environment.items():
+            monkeypatch.setenv(name, value)
+        yield running
 
 
 @pytest.fixture(autouse=True)

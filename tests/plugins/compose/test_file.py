@@ -137,7 +137,8 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         ("worker", "shop-worker-2"),
         "always",
     )
-    assert worker.container.build == f"docker compose -f {tmp_path}/mine/compose.yaml build"
+    both = f"-f {tmp_path}/mine/compose.yaml -f {tmp_path}/mine/compose.override.yaml"
+    assert worker.container.build in (f"docker compose {both} build", f"docker-compose {both} build")
     assert project.services["last"].depends_on == dict.fromkeys(("worker-1", "worker-2"), "service_healthy")
     for words in (
         "compose.override.yaml",

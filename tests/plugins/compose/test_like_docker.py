@@ -5,18 +5,16 @@ The lab takes its images from Docker's store.  docs/compose.md explains the KNOW
 
 from __future__ import annotations
 
-import platform
 import shutil
 import struct
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from onethrone.plugins.images import sources, tools
-from tests.plugins.compose.runs import RESULTS, elsewhere, run  # noqa: F401 - a fixture
+from onethrone.plugins.images import tools
+from tests.plugins.compose.runs import RESULTS, elsewhere, engine, run  # noqa: F401 - fixtures
 from tests.support import images
-from tests.support.docker_engine import Engine, docker_engine, unpacked_packages
+from tests.support.docker_engine import Engine, unpacked_packages
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run
 from tests.support.sandbox import NEEDS_ROOT
 
@@ -40,14 +38,6 @@ KNOWN_DIFFERENCES = {
     "mounted files belong to the container's user": "owner_/probe/probe.sh owner_/run/secrets/token",
     "a lab lets every user ping, as Docker does unless it is rootless": "ping_group_range ping_iputils ping_setuid",
 }
-
-
-@pytest.fixture
-def engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[Engine]:
-    with docker_engine() as running:
-        for name, value in running.environment.items():
-            monkeypatch.setenv(name, value)
-        yield running
 
 
 def probe_image() -> images.Image:
@@ -76,7 +66,7 @@ def observations(output: str) -> dict[str, str]:
 
 
 @pytest.mark.lab
-def test_containers_differ_from_docker_only_as_documented(engine: Engine) -> None:
+def test_containers_differ_from_docker_only_as_documented(engine: Engine) -> None:  # noqa: F811
     shutil.copytree(Path(__file__).with_name("probe"), ".", dirs_exist_ok=True)
     for image in (probe_image(), images.etcd()):
         engine.run("docker", "load", "--input", image.archive())
@@ -94,14 +84,3 @@ def test_containers_differ_from_docker_only_as_documented(engine: Engine) -> Non
     known = set(" ".join(KNOWN_DIFFERENCES.values()).split())
     assert {key: texts for key, texts in differences.items() if key not in known} == {}
     assert known - differences.keys() <= {"ipv6_addresses"}, "these are no differences any more"
-
-
-def test_an_image_comes_from_dockers_store_and_a_rebuilt_tag_is_noticed(engine: Engine) -> None:
-    engine.run("docker", "load", "--input", images.busybox().archive())
-    for build in ("old", "new"):
-        Path("Dockerfile").write_text(f"FROM busybox\nRUN rm /usr/bin/vi && echo {build} >/build && chown app /build\n")
-        engine.run("docker", "build", "--network=none", "--tag=shop-worker", ".")
-        with sources.fetched("shop-worker", platform.machine()) as tree:
-            rootfs = tree.path / "rootfs"
-            assert ((rootfs / "build").read_text(), (rootfs / "build").stat().st_uid) == (f"{build}\n", 1001)
-            assert not (rootfs / "usr/bin/vi").is_symlink()
