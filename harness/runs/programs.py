@@ -98,6 +98,12 @@ class ProgramRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """For a tree with several packages, each of them as NAME==VERSION. `sha256` covers them all."""
 
     @property
+    def label(self) -> str:
+        """The program's name in a message. An image is known by its origin, such as `redis:7`."""
+        source = find_source(self.source)
+        return self.origin if source and source.has_digests else self.name
+
+    @property
     def is_local(self) -> bool:
         """Whether the program exists only on this machine: an upload, or an image that is not from a registry."""
         source = find_source(self.source)
@@ -450,7 +456,10 @@ def with_original_hashes(records: Sequence[ProgramRecord], original_run: Path) -
         return record.name, "" if source and source.has_digests else record.version
 
     def original_sha256(record: ProgramRecord) -> str:
-        hashes = [old.sha256 for old in originals if release(old, originals) == release(record, records)]
+        matches = [old for old in originals if release(old, originals) == release(record, records)]
+        # The images of several services all have one name, so only their origins tell them apart.
+        same_origin = [old for old in matches if old.origin == record.origin]
+        hashes = [old.sha256 for old in same_origin or matches]
         return hashes[0] if hashes and record.sha256 not in hashes else ""
 
     return [msgspec.structs.replace(record, original_sha256=original_sha256(record)) for record in records]

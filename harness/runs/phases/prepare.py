@@ -257,7 +257,7 @@ def _describe_programs(
     for record in records:
         if record.original_sha256:
             run.progress.announce(
-                f"{record.name} is a different build than in the original run: its SHA-256 begins with "
+                f"{record.label} is a different build than in the original run: its SHA-256 begins with "
                 f"{record.sha256[:16]}, not {record.original_sha256[:16]}"
             )
     return {"programs": msgspec.to_builtins(records)} if records else {}

@@ -104,8 +104,10 @@ def test_a_cluster_is_built_run_packed_and_repeated_after_a_rebuild(
 
     Path("Dockerfile").write_text(DOCKERFILE.format(build="new"))
     engine.run("/usr/bin/docker-compose", "build")
-    assert_passed_unless_starved(onethrone("run", "--schedule", packed.stdout.strip(), "--trust"), RESULTS)
+    repeated = onethrone("run", "--schedule", packed.stdout.strip(), "--trust")
+    assert_passed_unless_starved(repeated, RESULTS)
     assert startup_lines() == {"user 1001 sees new."}
+    assert re.search(r"shop.etcd2 is a different build", repeated.stderr), repeated.stderr
 
 
 def startup_lines() -> set[str]:
