@@ -28,7 +28,7 @@ from onethrone.checker.analysis import recovery
 from onethrone.checker.deadlines.members import MemberGap
 from onethrone.checker.facts import writes
 from onethrone.checker.facts.fact import View
-from onethrone.checker.facts.intervals import ALWAYS, Intervals
+from onethrone.checker.facts.intervals import ALWAYS, Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.model.results import Reason
 
@@ -47,9 +47,14 @@ class ForwardingGap(MemberGap):
         """Returns when the member certainly or possibly had to accept writes."""
         return _due(table, self.host, view)
 
-    def idle(self, table: Table) -> Intervals:
+    def requests(self, table: Table) -> list[Span]:
+        """Returns when each failed write was sent and when it ended."""
+        return [(one.invoke.time, _ended_at(table, one)) for one in self.failures]
+
+    def pauses(self, table: Table, counted: Intervals) -> Intervals:
         """Returns the pauses between two writes that are longer than `RETRY_NS`."""
-        pauses = ((_ended_at(table, one), later.invoke.time) for one, later in pairwise(self.failures))
+        requests = (span for span in self.requests(table) if span[0] in counted)
+        pauses = ((ended_at, sent_at) for (_, ended_at), (sent_at, _) in pairwise(requests))
         return Intervals((since, until) for since, until in pauses if until - since > RETRY_NS)
 
 

@@ -89,7 +89,12 @@ def absences(table: Table) -> list[Span]:
     for host in (*table.run.ensemble, *table.run.services):
         # A server never reports a state in a group that it does not belong to, so it would seem absent forever.
         kinds = (*OFFLINE, "absent") if host in members or table.group is None else OFFLINE
-        spans += table.when(*kinds, of=host).may
+        own = table.when(*kinds, of=host).may
+        spans += own
+        # A clock error can merge an exit with the first boot, which is left out below.
+        for _, booted_at in own.overlapping(-FOREVER, -FOREVER + 1) if host in members else ():
+            exits = [op.earliest for op in table.by_host("stopped")[host] if op.earliest < booted_at]
+            spans += [(min(exits), booted_at)] if exits else []
     return sorted({span for span in spans if span[0] > -FOREVER})
 
 

@@ -34,6 +34,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from onethrone.checker.facts.fact import View
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, union
 from onethrone.checker.facts.sizes import small_sum
@@ -77,6 +78,11 @@ class DnsFaultTime(NamedTuple):
     """Whether only cached answers were wrong, after a host moved to a new address."""
     is_guess: bool = False
     """Whether we saw no lookups, so that the hosts may not use DNS at all. It is allowed for, but never blamed."""
+
+    @property
+    def is_certain(self) -> bool:
+        """Whether the fault is verified. A guess rests on a new address that we saw ourselves, and not on its fault."""
+        return self.is_guess or self.fault.started is not None
 
     def concerns(self, hosts: Collection[str]) -> bool:
         """Returns True if one of these hosts got a wrong DNS answer about one of these hosts."""
@@ -144,17 +150,19 @@ def _caches_after_new_addresses(table: Table) -> Iterator[DnsFaultTime]:
 
 
 @derived
-def allowances(table: Table, hosts: frozenset[str]) -> Intervals:
-    """Returns the times after DNS faults among these hosts that extend the deadline of their waits."""
-    return Intervals((one.until, one.over) for one in fault_times(table.root) if len(hosts) > 1 and one.concerns(hosts))
+def allowances(table: Table, hosts: frozenset[str], view: View = "may") -> Intervals:
+    """Returns the times after DNS faults among these hosts that certainly or possibly extend their deadlines."""
+    periods = (one for one in fault_times(table.root) if view == "may" or one.is_certain)
+    return Intervals((one.until, one.over) for one in periods if len(hosts) > 1 and one.concerns(hosts))
 
 
 def boot_delays(table: Table, host: str) -> Intervals:
-    """Returns the times at which a booting server on this host may have been held up by a DNS fault.
+    """Returns the times at which a booting server on this host may have been held up by a verified DNS fault.
 
     Cached answers do not count, because a new process has no cache.
     """
-    return Intervals((one.since, one.over) for one in fault_times(table.root) if host in one.asks and not one.is_cached)
+    periods = (one for one in fault_times(table.root) if one.is_certain and not one.is_cached)
+    return Intervals((one.since, one.over) for one in periods if host in one.asks)
 
 
 def causes(table: Table, hosts: Collection[str], since: int, until: int) -> list[dict[str, Any]]:

@@ -88,7 +88,8 @@ class RecordedFault:
         oks = [op for op in ops if op.type == "ok"]
         self.started = next((op for op in oks if op.value.step == "start" and op.value.evidence), None)
         self.stopped = next((op for op in oks if op.value.step == "stop"), None)
-        self.effects = self._follow_steps()
+        self._by_steps = self._follow_steps()
+        self.effects = dict(self._by_steps)
         self.healed: dict[str, Intervals] = {}
         for report in reports[bisect_left(reports, self.since, key=attrgetter("latest")) :]:
             # The reports are sorted by their latest time, which is at most `margin_ns` after their earliest.
@@ -230,7 +231,8 @@ class RecordedFault:
             if report.value.faults is None or self.name in report.value.faults:
                 self._heal(report, host)
         elif report.f == "started" and report.time in may - self.pending("ok"):
-            if (since := recorded.first_from(self.since)) > report.time:
+            # A `healed` may have erased the kill from `recorded`, but the nemesis's `ok` still says when it was done.
+            if (since := self._by_steps[down].recorded.first_from(self.since)) > report.time:
                 return
             rest = self._until_renewed(report)
             over = rest.within(report.latest, FOREVER) if report.earliest >= since else Intervals()

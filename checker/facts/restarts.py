@@ -96,8 +96,13 @@ def head_start(table: Table, host: str, starting: Intervals, deadline_ns: int, v
     length_ns = table.run.boot_deadline_ns - deadline_ns
     if length_ns <= 0:
         return Intervals()
+    spans = starting.spans
+    if view == "may":
+        # A restart without a reported exit leaves no break in `starting`, but the new process has to boot all the same.
+        # That restart is a crash, so its head start must not be certain.
+        spans = [span for life in lives(table, host) for span in starting.within(*life)]
     return Intervals(
-        (since, min(until, _boot_time(table, host, since, view).after(length_ns))) for since, until in starting
+        (since, min(until, _boot_time(table, host, since, view).after(length_ns))) for since, until in spans
     )
 
 

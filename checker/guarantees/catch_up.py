@@ -37,7 +37,7 @@ from onethrone.checker.deadlines.comparison import GapPiece, compare
 from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.deadlines.members import MemberGap
 from onethrone.checker.facts import clients, values, writes
-from onethrone.checker.facts.intervals import FOREVER, Intervals
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
@@ -65,9 +65,14 @@ class ReadGap(MemberGap):
     has_caught_up: bool
     """Whether the member caught up before the next fault."""
 
-    def idle(self, table: Table) -> Intervals:
+    def requests(self, table: Table) -> list[Span]:
+        """Returns when each miss was sent and when it was answered."""
+        return [(invoke.time, answer.time) for invoke, answer in self.misses]
+
+    def pauses(self, table: Table, counted: Intervals) -> Intervals:
         """Returns the pauses of more than half the deadline. A final read from another server is not a pause."""
-        requests = [*self.misses, *(Miss(read.invoke, read.answer) for read in values.final_reads(table.root))]
+        misses = (one for one in self.misses if one.invoke.time in counted)
+        requests = [*misses, *(Miss(read.invoke, read.answer) for read in values.final_reads(table.root))]
         asking = Intervals((request.invoke.time, _waited_until(table, request) + 1) for request in requests)
         return Intervals(
             span for span in asking.gaps(self.since, FOREVER) if 2 * (span[1] - span[0]) > self.deadline_ns

@@ -215,7 +215,10 @@ def _is_same_process(table: Table, first: Op, second: Op) -> bool:
     """
     if None not in (first.value.pid, second.value.pid):
         return bool(first.value.pid == second.value.pid)
-    return not table.when("stopped", of=str(first.process)).recorded.gaps(first.time, second.time)
+    # The host reported no start between the two, so only the end of a kill can have restarted the server. Without a
+    # kill, a break in `stopped` is a later start that a clock error dates too early.
+    stopped, down = (table.when(kind, of=str(first.process)) for kind in ("stopped", "down"))
+    return not (down.may.touches(first.earliest, second.latest) and stopped.recorded.gaps(first.time, second.time))
 
 
 @derived

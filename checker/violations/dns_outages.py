@@ -30,7 +30,7 @@ from onethrone.checker.facts.conditions import NOBODY, Conditions, Hosts, condit
 from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.interface import ViolationType
-from onethrone.checker.model.results import DNS_FAULT, Result, ViolationRecord, format_duration, seconds
+from onethrone.checker.model.results import DNS_FAULT, Reason, Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.text.plural import plural
 from onethrone.checker.violations.findings import Findings
 
@@ -204,6 +204,12 @@ def describe(outages: Sequence[ViolationRecord]) -> str:
     return f"Attributed to DNS faults, so not counted as a violation: {events}{more}."
 
 
+def _after_unverified_faults(table: Table, gap: Gap) -> Intervals:
+    """Returns the times that only unverified DNS faults would add to a gap's deadline."""
+    peers = gap.peers(table)
+    return dns.allowances(table, peers, "may") - dns.allowances(table, peers, "sure")
+
+
 RULES = (
     GapRule(
         name="dns-cache",
@@ -212,7 +218,9 @@ RULES = (
         label="for DNS timeouts and caches",
         when="A [DNS fault](#dns-faults) between two of the hosts has ended, but a lookup may still be pending, or a "
         "cache may hold the wrong answer.",
-        allowance=lambda table, gap: dns.allowances(table, gap.peers(table)).within(*gap.span),
+        allowance=lambda table, gap: dns.allowances(table, gap.peers(table), "sure").within(*gap.span),
+        uncertainty=lambda table, gap: _after_unverified_faults(table, gap).within(*gap.span),
+        reason=lambda _table, _gap: Reason("uncertain", "an unverified DNS fault may have left wrong answers behind"),
     ),
     GapRule(
         name="dns-during-boot",

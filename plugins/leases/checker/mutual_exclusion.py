@@ -283,7 +283,10 @@ def _uncertainties_about_late_reports(table: Table) -> Iterator[Reason]:
     firsts = {leadership.work_reports[0].index for leadership in leaderships(table) if not leadership.resumed}
     for report, rival in _late_work_reports(leaderships(table)):
         hosts = (str(report.process), rival.host)
-        allowance = allowance_for(table, hosts, max(rival.begun, earliest(report)), report.earliest - LINE_DELAY_NS)
+        since, until = max(rival.begun, earliest(report)), report.earliest - LINE_DELAY_NS
+        if until - since <= lease_of(table).tolerance_ns:
+            continue
+        allowance = allowance_for(table, hosts, since, until)
         allowed = ("paused", "stalled") if lease_of(table).strict else ALLOWANCES
         if (allowance.explained_by not in allowed or allowance.uncertainty) and report.index not in named:
             named.add(report.index)

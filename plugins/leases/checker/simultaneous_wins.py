@@ -11,6 +11,7 @@ Correct programs can print the same lines, so there is no warning in these cases
 
 1.  The program takes turns at other times in the run (`turns`). Then a very short turn is nothing unusual.
 2.  A fault or the end of the run stopped the candidate that worked only once. It may have released the lock.
+    Near the end of a truncated history, its next line may simply be missing.
 3.  The single line may be an old leader's last, delayed by a pause: no restart or `LEAD` line came before it.
 4.  The work is observed by a probe, which times it too coarsely.
 """
@@ -79,7 +80,7 @@ def _gave_up_at_once(table: Table, leadership: CandidateLeadership) -> bool:
     """Returns True if a leadership has a single work report, and Onethrone did not end it."""
     first, *others = leadership.work_reports
     until = first.latest + usual_pace_ns(table)
-    if others or first.value.folded or leadership.resumed or until >= table.shutdown_at:
+    if others or first.value.folded or leadership.resumed or until >= min(table.shutdown_at, table.checked_until):
         return False
     # A fault that ended before the report, such as a restart, did not stop the candidate.
     return not table.when("down", "stopping", of=leadership.host).may.touches(first.latest, until)

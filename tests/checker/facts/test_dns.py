@@ -190,6 +190,14 @@ def test_a_boot_may_wait_for_its_own_lookups(asker: str, valid: Any, tmp_path: P
     assert builder.check(tmp_path).valid == valid
 
 
+def test_an_unverified_fault_does_not_excuse_a_slow_boot(tmp_path: Path) -> None:
+    add_dns_fault(builder := outage(until=4), {"n1": ["n3"]}, 5, 25, "timeout", evidence={})
+    builder.fault("f2", "kill", [{"down": ["n1"]}], 6, 7)
+    builder.started("n1", at=7.01)
+    builder.follow("n1", "n2", 2, at=35)
+    assert "slow-boot" in {reason.code for result in builder.check(tmp_path).results for reason in result.inconclusive}
+
+
 @pytest.mark.parametrize(("until", "violated"), [(33, []), (37, ["availability"])])
 def test_writes_have_the_allowance_too(until: int, violated: list[str], tmp_path: Path) -> None:
     builder = outage(until=4, lookup_times=TIMES, client_timeout_s=2)

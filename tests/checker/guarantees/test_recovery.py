@@ -171,6 +171,16 @@ def test_a_follower_must_forward_writes_if_followers_did_before(
     assert ("No write through n1" in str(explanation_of(builder.ops, verdict))) == bool(verdict.violations)
 
 
+@pytest.mark.parametrize(("first", "expected"), [(12, "inconclusive"), (13, [("not-forwarding", "n1")])])
+def test_a_write_that_failed_while_a_fault_was_being_healed_proves_nothing(
+    first: int, expected: object, tmp_path: Path
+) -> None:
+    """Without the first write, the failures last for 8 s, which is within the deadline."""
+    builder = refusing(range(first, 30, 8), "n2", accepts_at=30)
+    builder.fault("f9", "partition", [{"drops": {"n1": ["n2", "n3"]}}], 11.6, 12.49)
+    assert outcome(finish(builder).check(tmp_path)) == expected
+
+
 def test_a_member_that_always_refused_writes_may_go_on_doing_so(tmp_path: Path) -> None:
     builder = refusing(range(12, 101), "n2")
     builder.create(99, at=1.9, type="fail", server="n1")

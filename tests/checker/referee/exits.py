@@ -59,16 +59,9 @@ def _without_late_lines(reports: list[Op]) -> Iterator[Op]:
             yield op
 
 
-def _breaks_disk(case: Case, fault: Fault, host: str) -> bool:
-    size = fault.value.get("size")
-    return ("disk", host) in fault.effects and (size is None or ns(size.get("delay_s", 0)) > case.detection)
-
-
 def _breaks(case: Case, fault: Fault, host: str) -> bool:
     """Whether the fault hit the host's data or own name, or broke its disk."""
-    return _breaks_disk(case, fault, host) or bool(
-        fault.is_large() and fault.effects & {("data", host), ("name", host)}
-    )
+    return fault.breaks_disk(host) or bool(fault.is_large() and fault.effects & {("data", host), ("name", host)})
 
 
 def _may_be_no_member(case: Case, stop: Op) -> bool:
@@ -121,7 +114,7 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
     recent = [fault for fault in begun if joined <= fault.until]
     if any(_breaks(case, fault, host) or fault.type == "power-cut" for fault in recent):
         yield OPEN
-    if any(_breaks_disk(case, fault, host) and fault.since <= stop["time"] < fault.until + ns(5) for fault in begun):
+    if any(fault.breaks_disk(host) and fault.since <= stop["time"] < fault.until + ns(5) for fault in begun):
         yield HELD
     ours = [
         op for op in before if latest(op) >= joined and ("asked" in op["value"] or op["value"].get("how") == "power")

@@ -31,6 +31,7 @@ class Fault:
         self.steps = list(self._steps())
         self.changes = list(self._changes())
         self.effects: Facts = frozenset().union(*(may for _, _, may in self.changes))
+        self.had_no_effect |= not self.effects and any(of.get("looked_up") for of in self.evidence.values())
         self.since = ops[0]["time"]
         self.until = inf if self.changes[-1][2] else self.changes[-1][0]
         name = self.value["fault"]
@@ -84,6 +85,11 @@ class Fault:
         small = "size" in self.value and _is_small(self.case, self.value["size"])
         asked = filter(self._counts, self._listed(self.ops[0]["value"]))
         return any(fact[0] not in SIZED or not small for fact in self.effects.union(asked))
+
+    def breaks_disk(self, host: str) -> bool:
+        """Whether the host's disk fails, or is so slow that the server may exit."""
+        size = self.value.get("size")
+        return ("disk", host) in self.effects and (size is None or ns(size.get("delay_s", 0)) > self.case.detection)
 
     def at(self, time: float) -> tuple[Facts, Facts]:
         """The effects that surely hold, and those that may."""
@@ -193,13 +199,15 @@ def steps(case: Case, *outcomes: str, verified_only: bool = False) -> list[Span]
     ]
 
 
-def allowances(case: Case) -> Iterator[tuple[set[str], Span]]:
+def allowances(case: Case, *, verified_only: bool = False) -> Iterator[tuple[set[str], Span]]:
     """The host that asked and the one that it looked up, and the time that they may need after a DNS fault."""
     times = {"timeout_s": 10, "cache_s": 30, "negative_cache_s": 10} | case.run.get("lookup_times", {})
-    for fault in faults(case):
+    for fault in (fault for fault in faults(case) if fault.verified or not verified_only):
         lookups = fault.value.get("lookups", {})
         answer, seconds = lookups.get("answer"), times["timeout_s"] + times["negative_cache_s"]
-        if answer in ("nxdomain", "servfail", "stale"):
+        if answer is None:
+            seconds = max(seconds, times["cache_s"])
+        elif answer in ("nxdomain", "servfail", "stale"):
             seconds = times["cache_s" if answer == "stale" else "negative_cache_s"]
         elif answer == "slow" and 2 * lookups.get("delay_s", inf) < times["timeout_s"]:
             seconds = lookups["delay_s"]

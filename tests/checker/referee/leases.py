@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from itertools import pairwise, permutations, takewhile
 from math import inf
+from statistics import median_low
 from typing import NamedTuple
 
 from tests.checker.referee.answers import HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty
@@ -122,8 +123,10 @@ def _too_long(case: Case, span: Span, holder: str, *rivals: str) -> Answer:
     causes = [
         (since, until) for since, until in _causes(case, {holder, *rivals}) if since <= span[1] and span[0] <= until
     ]
+    near = span[0] - max(lease, _term(case, "grace_s"))
+    is_unknown = any(has(m.may, holder, "unknown") for m in moments(case) if near <= m.until and m.since <= span[1])
     if not causes or (_uncovered(span, causes) > tolerance + lease / 2 and not case.run["lease"].get("assumed")):
-        return VIOLATED
+        return UNCERTAIN if is_unknown else VIOLATED
     for since, until in joined(moment for moment in moments(case) if has(moment.sure, holder, "paused")):
         if until - since >= lease / 2 and _uncovered(span, [(since, until + _term(case, "grace_s"))]) <= tolerance:
             return HELD
@@ -156,6 +159,51 @@ def mutual_exclusion(case: Case) -> Iterator[Answer | Finding]:
     split = len(leaderships(case)) > sum(len(_own_leaderships(case, host)) for host in case.hosts("candidate"))
     if turns or split or not any(one.begun < one.lasted for one in leaderships(case)):
         yield NOT_VIOLATED
+    yield from _simultaneous_wins(case)
+
+
+def _simultaneous_wins(case: Case) -> Iterator[Finding]:
+    windows = [op["value"].get("window_ns", 0) for one in leaderships(case) for op in one.work_reports[1:]]
+    if case.run["lease"].get("probed") or not (unit := median_low(windows or [0])):
+        return
+    successions = list(pairwise(sorted(leaderships(case), key=lambda one: one.begun)))
+    wins = [
+        (a, b)
+        for a, b in successions
+        if a.host != b.host and _apart(a.work_reports[0], b.work_reports[0]) < min(max(unit / 2, ns(0.02)), ns(0.1))
+        if _works_once(case, a, unit) or _works_once(case, b, unit)
+    ]
+    brief = [one for pair in wins for one in pair if len(one.work_reports) == 1]
+    if not any(old not in brief and _is_turn(case, old, new) for old, new in successions):
+        yield from (Finding(case.by_silence_of(a.host, b.host), ("simultaneous-win",), True) for a, b in wins)
+
+
+def _apart(one: Op, other: Op) -> int:
+    """The longest time that can lie between two lines."""
+    return max(latest(one), latest(other)) - min(earliest(one), earliest(other))
+
+
+def _works_once(case: Case, one: Leadership, unit: int) -> bool:
+    """Whether a leadership is a single line that is no late work, and that Onethrone did not cut short."""
+    line, until = one.work_reports[0], latest(one.work_reports[0]) + unit
+    own = case.those("act", "lead", "want", "started", "stopped", by=one.host)
+    may_be_late = any(before["f"] == "act" for before, op in pairwise(own) if op is line)
+    if len(one.work_reports) > 1 or line["value"].get("folded") or may_be_late:
+        return False
+    kills = joined(moment for moment in moments(case) if has(moment.may, one.host, "down", "stopping"))
+    return until < min(case.shutdown, case.horizon) and not any(a <= until and latest(line) <= b for a, b in kills)
+
+
+def _is_turn(case: Case, old: Leadership, new: Leadership) -> bool:
+    """Whether a candidate gave up the lease although nothing forced it to."""
+    hosts, since = {old.host, *case.voters}, old.begun - _term(case, "duration_s")
+    causes = [(f.since, f.until) for f in faults(case) if any(hosts.issuperset(fact[1:]) for fact in f.effects)]
+    causes += [period.may for period in periods(case) if period.host == old.host]
+    exits = [op for op in case.those("stopped", by=old.host) if old.begun <= op["time"] <= new.begun]
+    is_forced = any(op["value"].get("code") != 0 for op in exits) or any(
+        begin <= new.begun and since <= end for begin, end in causes
+    )
+    return old.lasted <= new.begun < case.shutdown and not is_forced
 
 
 def _is_repeat(case: Case, new: Leadership) -> bool:
@@ -260,6 +308,7 @@ def failover(case: Case) -> Iterator[Answer]:
     not_ready = [_not_ready(case, host) for host in case.hosts("candidate")]
     gray = with_effect(case, "degraded", "names", *GRAY) or any("moved" in fault.value for fault in faults(case))
     guessed = terms.get("assumed") and not terms.get("takeover_stated")
+    guessed = guessed and "failover" not in case.run.get("unjudged", ())
     for since in {until for _, until in working if until < end}:
         until = min([end, *(begin for begin, finish in working if finish > since)])
         if until - since + blur > deadline:
@@ -274,5 +323,17 @@ def failover(case: Case) -> Iterator[Answer]:
             )
             late = not gray and any(late_in_best_case(case, ticks, deadline + 1))  # a work report fills its own ns
             yield (UNCERTAIN if late else NOT_VIOLATED) if guessed else VIOLATED if late else OPEN
-    if max(until for _, until in working) - blur < max([end - _term(case, "duration_s"), *steps]):
-        yield NOT_VIOLATED
+    yield _recovery(case)
+
+
+def _recovery(case: Case) -> Answer:
+    """Whether work was seen at the end. If something is still wrong by then, it is left open whether work was due."""
+    steps = [op["time"] for fault in faults(case) for op in fault.ops if op["time"] <= case.shutdown]
+    worked_at = max(op["time"] for op in case.those("act"))
+    if case.shutdown == inf or worked_at >= max([case.shutdown - _term(case, "duration_s"), *steps]):
+        return HELD
+    facts = frozenset(fact for m in moments(case) if m.since < case.shutdown <= m.until for fact in m.may)
+    is_away = any(has(facts, host, "absent") and not has(facts, host, "unheard") for host in case.voters)
+    is_stopped = any(has(facts, host, "stopped") for host in case.roles)
+    is_faulted = any(fault.since < case.shutdown <= fault.until for fault in faults(case))
+    return NOT_VIOLATED if is_away or is_stopped or is_faulted else UNCERTAIN

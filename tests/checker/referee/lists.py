@@ -47,7 +47,7 @@ def _calm(case: Case, host: str, *, surely: bool) -> list[Span]:
     """When a server had to be up to date. The referee leaves open what a starved host changes."""
     if case.run["ensemble"][host].get("delay_s") or (surely and periods(case)):
         return []
-    return recovery.serving(case, host, surely=surely)
+    return recovery.serving(case, host, surely=surely, boots_early=False)
 
 
 def _losses(case: Case, calls: list[recovery.Call]) -> Iterator[Answer]:

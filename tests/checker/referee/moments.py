@@ -9,7 +9,7 @@ from math import inf
 from typing import NamedTuple
 
 from tests.checker.referee.case import ATTEMPTS, LIFE, Case, Op, Span, earliest, latest
-from tests.checker.referee.faults import GRAY, OF_LINKS, Fact, Facts, allowances, effects_at, faults, periods
+from tests.checker.referee.faults import GRAY, OF_LINKS, Fact, Facts, Fault, allowances, effects_at, faults, periods
 from tests.checker.referee.members import Hosts, Members, changes
 
 
@@ -162,8 +162,12 @@ def _stand_ins(case: Case, host: str) -> Iterator[tuple[int, str]]:
 
 
 def _is_explained(case: Case, host: str, stop: Op) -> bool:
+    def is_fatal(fault: Fault, time: float) -> bool:
+        active = fault.at(time)[1] & effects_at(case, time)[1]
+        return has(active, host, "down", "data", "name") or (has(active, host, "disk") and fault.breaks_disk(host))
+
     return any(
-        has(fault.at(time)[1] & effects_at(case, time)[1], host, "down", "disk", "data", "name")
+        is_fatal(fault, time)
         for fault in faults(case)
         for time in (earliest(stop), fault.since, latest(stop))
         if fault.verified and earliest(stop) <= time <= latest(stop)
@@ -235,7 +239,9 @@ def majority(case: Case, facts: Facts, members: Members) -> Majority | None:
     }
     running = stopping | {host for host in case.roles if not is_offline(facts, host)}
     near = {host for host in running if any(drops(facts, host, other) < 2 for other in hosts)}
-    found = Majority(hosts, hosts - members.sure_voters, members.removed & near)
+    # A clock error can date a state before the start of its process, which leaves the server stopped but not absent.
+    lingering = frozenset(host for host in members.removed & near if not has(facts, host, "stopped"))
+    found = Majority(hosts, hosts - members.sure_voters, lingering)
     if hosts in quorums and online & near == hosts:
         return found
     links = (fact for fact in facts if fact[0] in OF_LINKS)

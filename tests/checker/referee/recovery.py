@@ -6,7 +6,7 @@ which the member surely had to serve, and over those in which it may have had to
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from itertools import groupby, pairwise
 from math import inf
@@ -17,10 +17,12 @@ from tests.checker.referee.case import SECOND, Case, Op, Span
 from tests.checker.referee.faults import GRAY, OF_LINKS, Facts, faults
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.moments import Moment, has, joined, leaders, moments
-from tests.checker.referee.restarts import cut, head_starts, slow_boots
+from tests.checker.referee.restarts import cut, head_starts, slow_boots, sure_head_starts
 from tests.checker.referee.waits import Tick, is_unobserved, late_in_best_case, late_in_worst_case, length, within
 
 Call = tuple[Op, Op]
+Restarts = Callable[[list[Span]], list[Span]]
+"""Given the failed requests that count, returns the times that restart the timer in the best case."""
 EFFECTS = ("down", "paused", *GRAY, *OF_LINKS)
 RETRY = 10 * SECOND
 """The longest pause between two writes of a client that keeps trying."""
@@ -47,12 +49,16 @@ def _served_at(case: Case, host: str) -> list[float]:
 
 
 @lru_cache(maxsize=40)
-def serving(case: Case, host: str, *, surely: bool) -> list[Span]:
-    """When all faults were healed, and the host had booted and had joined a converged cluster."""
-    booting = [
-        (since, min([until, *(time for time in _served_at(case, host) if time >= since)]))
-        for since, until in head_starts(case, host, deadline(case))
-    ]
+def serving(case: Case, host: str, *, surely: bool, boots_early: bool) -> list[Span]:
+    """When all faults were healed, and the host had booted and had joined a converged cluster.
+
+    With `boots_early`, the host gets only the head start that is certain.
+    """
+    served_at = _served_at(case, host)
+    starts = head_starts(case, host, deadline(case))
+    if boots_early:
+        starts = sure_head_starts(case, host, deadline(case), served_at)
+    booting = [(since, min([until, *(time for time in served_at if time >= since)])) for since, until in starts]
     booting += [(f.since, f.until) for f in faults(case) if f.value.get("cuts_clients") and surely]
 
     def must_serve(moment: Moment) -> bool:
@@ -73,35 +79,37 @@ def is_in(time: float, spans: list[Span]) -> bool:
     return any(since <= time < until for since, until in spans)
 
 
-def _timed(case: Case, host: str, series: list[Span], restarts: list[Span], most: float, *, is_due: bool) -> Answer:
-    """Classifies a series of failed requests, given the times that restart the timer in the best case.
+def _timed(case: Case, host: str, series: list[Span], restarts: Restarts, most: float, *, is_due: bool) -> Answer:
+    """Classifies a series of failed requests. Only those count that were sent while the member had to serve.
 
     `is_due` is False if the member may not have had to serve these requests.
     """
 
-    def ticks(breaks: list[Span], *, surely: bool, pauses: bool = False) -> list[Tick]:
-        due = serving(case, host, surely=surely)
+    def ticks(*, surely: bool, is_best_case: bool) -> list[Tick]:
+        due = serving(case, host, surely=surely, boots_early=not is_best_case)
         own = [span for span in series if is_in(span[0], due)]
         whole = (own[0][0], max(until for _, until in own)) if own else (0, 0)
+        breaks = restarts(own) if is_best_case else []
         some = cut(moments(case), (time for span in [whole, *due, *breaks] for time in span))
-        hosts = frozenset(case.roles if surely and not pauses else [host])
+        hosts = frozenset(case.roles if surely and is_best_case else [host])
         return [
-            Tick(m, pauses or (within(m, due) and not within(m, breaks)), hosts, within(m, due))
+            Tick(m, not is_best_case or (within(m, due) and not within(m, breaks)), hosts, within(m, due))
             for m in some
             if within(m, [whole])
         ]
 
-    if max(until for _, until in series) - series[0][0] <= most or length(ticks([], surely=False)) <= most:
+    longest = max(until for _, until in series) - series[0][0]
+    if longest <= most or length(ticks(surely=False, is_best_case=False)) <= most:
         return HELD
     is_observed = not is_unobserved(case, host)
     boots = list(slow_boots(case, host, deadline(case), _served_at(case, host)))
-    if is_due and any(late_in_best_case(case, ticks(restarts, surely=True), most, boots)):
+    if is_due and any(late_in_best_case(case, ticks(surely=True, is_best_case=True), most, boots)):
         return frozenset([FAILED])
     answer = {INCONCLUSIVE}
-    stretches = groupby(ticks(restarts, surely=False), lambda tick: tick.duty)
+    stretches = groupby(ticks(surely=False, is_best_case=True), lambda tick: tick.duty)
     if is_observed and any(duty and length(stretch) > most for duty, stretch in stretches):
         answer.add(FAILED)
-    if not is_due or not any(late_in_worst_case(case, ticks([], surely=True, pauses=True), most)):
+    if not is_due or not any(late_in_worst_case(case, ticks(surely=True, is_best_case=False), most)):
         answer.add(PASSED)
     return frozenset(answer)
 
@@ -135,7 +143,7 @@ def _is_miss(case: Case, invoke: Op, op: Op) -> bool:
         if is_final and values.delay(case, invoke) and "value" in op:
             return values.lag(case, invoke, op) > allowed_lag
         unchecked = {"durability", "best-history"} & set(case.run.get("unjudged", ()))
-        missed = values.lacking(case, op) if is_final and unchecked else []
+        missed = values.lacking(case, op, values.durable(case)) if is_final and unchecked else []
         return is_final and (op["type"] != "ok" or any(commit["index"] < invoke["index"] for commit in missed))
     if op["f"] == "read" and op["type"] == "ok" and op["value"][1] is None:
         commit = values.commits(case).get(op["value"][0], invoke)
@@ -163,7 +171,7 @@ def _backlogs(case: Case, host: str) -> Iterator[tuple[list[Call], bool]]:
                 if series and (is_current or (invoke, op) in values.final_reads(case)):
                     yield series, True
                     series = []
-            elif is_in(invoke["time"], serving(case, host, surely=False)):
+            elif is_in(invoke["time"], serving(case, host, surely=False, boots_early=True)):
                 if not series:
                     times = (commit["time"] for commit in values.commits(case).values())
                     current = max((time for time in times if time <= invoke["time"]), default=0)
@@ -199,17 +207,20 @@ def _backlog(case: Case, host: str, series: list[Call], *, is_due: bool, has_end
     spans: list[Span] = [(invoke["time"], op["time"]) for invoke, op in series]
     finals = [call for outcome in ("ok", "info", "fail") for call in values.final_reads(case, outcome)]
     patience = 2 * case.timeout if "client_timeout_s" in case.run else inf  # or else the client itself has stalled
-    asking = [(since, min(until, since + patience)) for since, until in spans]
-    asking += [(invoke["time"], op["time"]) for invoke, op in finals]
-    restarts = _pauses([*asking, (inf, inf)], deadline(case) / 2) + [
-        (0, time) for time in _progress(case, host, series)
-    ]
+
+    def restarts(misses: list[Span]) -> list[Span]:
+        asking = [(since, min(until, since + patience)) for since, until in misses]
+        asking += [(invoke["time"], op["time"]) for invoke, op in finals]
+        progress = [(0.0, time) for time in _progress(case, host, series)]
+        return _pauses([*asking, (inf, inf)], deadline(case) / 2) + progress
+
     answer = _timed(case, host, spans, restarts, deadline(case) + values.delay(case, series[0][0]), is_due=is_due)
     yield Finding(answer, ("not-caught-up",))
     last = max((call for call in finals if call[1]["server"] == host), key=lambda c: c[1]["index"], default=None)
     later = [i for i, op in values.final_reads(case) if op["server"] == host and i["time"] > series[-1][0]["time"]]
     if last and last in series and not later and not has_ended:
-        is_sure = is_due and is_in(last[0]["time"], serving(case, host, surely=True)) and last[0]["time"] < case.horizon
+        due = serving(case, host, surely=True, boots_early=True)
+        is_sure = is_due and is_in(last[0]["time"], due) and last[0]["time"] < case.horizon
         yield UNCERTAIN if is_sure else NOT_VIOLATED
 
 
@@ -267,6 +278,5 @@ def _refusal(case: Case, host: str, series: list[Call], attempts: list[Call]) ->
     is_steady = always_work and all(b - a < pause for a, b in pairwise([min([since, *acks]), *sorted(acks), until]))
     if acks:
         is_due = is_steady and min(acks) <= since and _must_forward(case, host, surely=True)
-        yield Finding(
-            _timed(case, host, spans, _pauses(spans, RETRY), deadline(case), is_due=is_due), ("not-forwarding",)
-        )
+        answer = _timed(case, host, spans, lambda failed: _pauses(failed, RETRY), deadline(case), is_due=is_due)
+        yield Finding(answer, ("not-forwarding",))

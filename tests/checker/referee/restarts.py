@@ -23,12 +23,26 @@ def cut(some: Iterable[Moment], times: Iterable[float]) -> Iterator[Moment]:
 
 
 def head_starts(case: Case, host: str, deadline: float) -> Iterator[Span]:
+    """The longest head starts that the server may have."""
+    return _head_starts(case, host, lives(case, host), deadline, surely=False)
+
+
+def sure_head_starts(case: Case, host: str, deadline: float, ready_at: list[float]) -> Iterator[Span]:
+    """The head starts that are certain, given the times at which the host did what the guarantee asks for."""
+    boots: list[Span] = []
+    for since, ended in lives(case, host):
+        goes_on = boots and boots[-1][1] == since and not any(boots[-1][0] <= time < since for time in ready_at)
+        boots.append((boots.pop()[0] if goes_on else since, ended))
+    return _head_starts(case, host, boots, deadline, surely=True)
+
+
+def _head_starts(case: Case, host: str, boots: list[Span], deadline: float, *, surely: bool) -> Iterator[Span]:
     """From each restart until one `deadline` is left of `boot_s`. Faults on the host use up nothing."""
-    for since, ended in lives(case, host) if case.boot > deadline else ():
+    for since, ended in boots if case.boot > deadline else ():
         left, until = case.boot - deadline, since
         for moment in (moment for moment in moments(case) if since < moment.until and left > 0):
             length = moment.until - until
-            if not has(moment.may, host, "down", "paused", *GRAY):
+            if not has(moment.sure if surely else moment.may, host, "down", "paused", *GRAY):
                 length = min(length, left)
                 left -= length
             until += length
@@ -53,8 +67,11 @@ def slow_boots(case: Case, host: str, deadline: float, ready_at: list[float]) ->
 
 def slow_rejoins(case: Case) -> Iterator[Boot]:
     for host in case.roles:
-        rejoined_at = [moment.since for moment in moments(case) if _has_rejoined(case, moment.sure, host)]
-        yield from slow_boots(case, host, case.convergence, rejoined_at)
+        yield from slow_boots(case, host, case.convergence, _rejoined_at(case, host))
+
+
+def _rejoined_at(case: Case, host: str) -> list[float]:
+    return [moment.since for moment in moments(case) if _has_rejoined(case, moment.sure, host)]
 
 
 def _has_rejoined(case: Case, facts: Facts, host: str) -> bool:
@@ -79,7 +96,9 @@ def _joins(case: Case, host: str) -> Iterator[int]:
 def moments_with_head_starts(case: Case) -> list[Moment]:
     """The moments, with the fact `starting` for each server that does not have to follow the leader yet."""
     spans = [(host, span) for host in case.roles for span in head_starts(case, host, case.convergence)]
-    found = list(cut(moments(case), (time for _, span in spans for time in span)))
+    sure = {host: list(sure_head_starts(case, host, case.convergence, _rejoined_at(case, host))) for host, _ in spans}
+    ends = [until for own in sure.values() for _, until in own]
+    found = list(cut(moments(case), [*ends, *(time for _, span in spans for time in span)]))
     for host, (since, until) in spans:
         starting, may_have_rejoined, is_sure = frozenset([("starting", host)]), False, True
         for n, moment in enumerate(found):
@@ -93,6 +112,7 @@ def moments_with_head_starts(case: Case) -> list[Moment]:
                     is_sure = False
             elif may_have_rejoined:
                 is_sure = False  # it gets no second head start if it drops out again
+            is_sure &= any(begin <= moment.since < end for begin, end in sure[host])
             found[n] = moment._replace(
                 sure=moment.sure | starting if is_sure else moment.sure, may=moment.may | starting
             )

@@ -13,7 +13,7 @@ from math import inf
 from typing import NamedTuple
 
 from tests.checker.referee import cpu
-from tests.checker.referee.answers import NOT_HELD, OPEN, VIOLATED, Answer, with_uncertainty
+from tests.checker.referee.answers import NOT_HELD, OPEN, UNCERTAIN, VIOLATED, Answer, with_uncertainty
 from tests.checker.referee.case import LIFE, SECOND, Case, Op, Span, earliest, latest
 from tests.checker.referee.faults import GRAY, allowances, faults, is_over, steps
 from tests.checker.referee.levels import Finding
@@ -26,10 +26,11 @@ from tests.checker.referee.waits import is_unobserved, within
 def stability(case: Case) -> Iterator[Finding]:
     if case.run.get("simulated") or case.run.get("standing_leader") is False:
         return
-    for code, find in ("unprovoked-failover", _unprovoked), ("writes-rejected", _rejections):
-        if find(case, surely=False):
-            answers = [_proof(case, span) for span in find(case, surely=True)] or [OPEN]
-            yield from (Finding(answer, (code,)) for answer in answers)
+    if any(_unprovoked(case, surely=False)):
+        yield from (Finding(answer, ("unprovoked-failover",)) for answer in list(_proofs_of_losses(case)) or [OPEN])
+    if _rejections(case, surely=False):
+        answers = [_proof(case, span) for span in _rejections(case, surely=True)] or [OPEN]
+        yield from (Finding(answer, ("writes-rejected",)) for answer in answers)
 
 
 def _proof(case: Case, span: Span) -> Answer:
@@ -74,6 +75,10 @@ def _absences(case: Case) -> list[tuple[str, Span]]:
         kinds = ("down", "paused", "absent") if host in case.voters or not case.group else ("down", "paused")
         spans = joined(moment for moment in moments(case) if has(moment.may, host, *kinds))
         found += [(host, span) for span in spans if span[0] > moments(case)[0].since]
+        if spans and spans[0][0] == moments(case)[0].since and any(host in m.members.voters for m in moments(case)):
+            # A clock error can merge a voter's exit with its first boot.
+            exits = [earliest(op) for op in case.those("stopped", by=host) if earliest(op) < spans[0][1]]
+            found += [(host, (min(exits), spans[0][1]))] if exits else []
     for link in {fact for moment in moments(case) for fact in moment.may if fact[0] == "drops"}:
         found += [(link[1], span) for span in joined(moment for moment in moments(case) if link in moment.may)]
     return found
@@ -187,9 +192,11 @@ def _was_untouched(case: Case, loss: Loss, *, surely: bool) -> bool:
 def _has_reason(case: Case, loss: Loss, previous: Loss | None, *, surely: bool) -> bool:
     aftermath = [(since, until + case.convergence) for since, until in _trouble(case, surely=surely)]
     for host, (_, back) in _absences(case):
-        settled = _settled(case, host, back, surely=surely) if surely or host in case.voters else back
+        is_still_away = any(other == host and since <= back < until for other, (since, until) in _absences(case))
+        is_returning = not is_still_away and (surely or host in case.voters)
+        settled = _settled(case, host, back, surely=surely) if is_returning else back
         aftermath.append((back, max(back + case.convergence, settled)))
-    if _touches(aftermath, loss.since, loss.until):
+    if any(since <= loss.until and loss.since <= until for since, until in aftermath):
         return True
     absences = [span for _, span in _absences(case)]
     is_first = any((previous.until if previous else -inf) < since <= loss.until for since, _ in absences)
@@ -214,8 +221,9 @@ def _was_outvoted(case: Case, loss: Loss) -> bool:
     return loss.since - since < case.detection and not has_written
 
 
-def _unprovoked(case: Case, *, surely: bool) -> list[Span]:
-    """The time just before each loss that counts against the cluster."""
+@lru_cache(maxsize=4)
+def _unprovoked(case: Case, *, surely: bool) -> tuple[list[Loss], list[Loss]]:
+    """The losses that count against the cluster: those without a reason, and frequent coincidences."""
     losses = list(_losses(case, surely=surely))
     found, coincidences, provoked = [], [], -inf
     for previous, loss in pairwise([None, *losses]):
@@ -232,9 +240,25 @@ def _unprovoked(case: Case, *, surely: bool) -> list[Span]:
             coincidences.append(loss)
         else:
             provoked = loss.until
-    if len(coincidences) >= max(3, len(losses) / 10):
-        found += coincidences
-    return [(loss.since - case.convergence, loss.successor.began["time"] if loss.successor else inf) for loss in found]
+    return found, coincidences if len(coincidences) >= max(3, len(losses) / 10) else []
+
+
+def _proofs_of_losses(case: Case) -> Iterator[Answer]:
+    stalls = cpu.stalls(case, frozenset(case.roles))
+
+    def proof(loss: Loss) -> Answer:
+        return _proof(case, (loss.since - case.convergence, loss.successor.began["time"] if loss.successor else inf))
+
+    def are_three_unstalled(losses: list[Loss]) -> bool:
+        return sum(not _touches(stalls, loss.since - case.convergence, loss.until) for loss in losses) >= 3
+
+    found, coincidences = _unprovoked(case, surely=True)
+    may_be_found, may_coincide = _unprovoked(case, surely=False)
+    yield from map(proof, found)
+    if are_three_unstalled(coincidences):
+        yield from map(proof, coincidences)
+    elif coincidences:
+        yield NOT_HELD if may_be_found or are_three_unstalled(may_coincide) else UNCERTAIN
 
 
 # Rejected writes

@@ -57,8 +57,13 @@ def final_reads(case: Case, outcome: str = "ok") -> list[tuple[Op, Op]]:
     return [(i, op) for i, op in calls if op["type"] == outcome and op["server"] not in changes(case).at(inf).outsiders]
 
 
+def durable(case: Case) -> dict[int, Op]:
+    """For each value that must survive, the op from which on it must."""
+    return _creates(case, "ok") if case.run.get("dirty_reads") else commits(case)
+
+
 def _lost(case: Case) -> set[int]:
-    due = _creates(case, "ok") if case.run.get("dirty_reads") else commits(case)
+    due = durable(case)
     tried, lost = _creates(case, "invoke", "ok", "fail", "info"), set()
     for invoke, op in final_reads(case):
         applied = invoke["index"]
@@ -79,15 +84,15 @@ def delay(case: Case, request: Op) -> int:
     return 0 if not delay_s or _leads(case, request, surely=True) else ns(delay_s)
 
 
-def lacking(case: Case, op: Op) -> list[Op]:
-    """The commit of each value that a final read lacks, although a leader has it."""
+def lacking(case: Case, op: Op, due: dict[int, Op]) -> list[Op]:
+    """The op in `due` of each value that a final read lacks, although a leader has it."""
     kept = {value for i, answer in final_reads(case) if _leads(case, i, surely=False) for value in listed(answer)}
-    return [commits(case)[value] for value in kept - listed(op) & commits(case).keys()]
+    return [due[value] for value in kept - listed(op) & due.keys()]
 
 
 def lag(case: Case, invoke: Op, op: Op) -> int:
     """The age of the oldest value that is `lacking`."""
-    return max([0, *(invoke["time"] - commit["time"] for commit in lacking(case, op))])
+    return max([0, *(invoke["time"] - commit["time"] for commit in lacking(case, op, commits(case)))])
 
 
 def durability(case: Case) -> Iterator[Answer | Finding]:

@@ -53,7 +53,8 @@ def grown(case: Case, wait: Wait, deadline: float, *, is_best_case: bool = True)
         most = {name: max((size[name] for size in sizes), default=0) for name in ("loss", "delay_s", "drift")}
         return SECOND * (most["loss"] > 0) + ns(20 * most["delay_s"]) + most["drift"] * deadline
 
-    allowed = [span for hosts, span in allowances(case) if len(wait[0].hosts) > 1 and hosts <= wait[0].hosts]
+    after_dns = allowances(case, verified_only=not is_best_case)
+    allowed = [span for hosts, span in after_dns if len(wait[0].hosts) > 1 and hosts <= wait[0].hosts]
     minor = [tick.moment.surely_small for tick in wait] + [tick.moment.small for tick in wait if is_best_case]
     return deadline + max(map(added, minor)) + length(t for t in wait if within(t.moment, allowed))
 

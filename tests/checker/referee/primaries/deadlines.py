@@ -19,6 +19,8 @@ class Finding(NamedTuple):
     is_certain: bool = True
     is_tolerated: bool = False
     """Whether this case is only a warning even if its guarantee is enforced."""
+    is_proven: bool = True
+    """If not, it only matters to a run that it would have failed, and makes that run inconclusive."""
 
 
 def periods(run: Run, key: Callable[[Moment], Hashable]) -> Iterator[list[Moment]]:
@@ -75,25 +77,36 @@ def availability(run: Run) -> Iterator[Finding]:
 
 
 def stuck_leaders(run: Run) -> Iterator[Finding]:
-    """It is certain if clients kept trying, and no other finding can cover the outage. Otherwise it is left open."""
+    """It is proven if clients kept trying. It is left open if another finding may cover the outage."""
+    deadline_s = run.deadline_s + run.timeout_s
     for period in periods(run, lambda moment: (others := duties.successors(run, moment)) and (moment.primary, others)):
-        since, until = period[0].since, period[-1].until
+        primary, since, until = period[0].primary, period[0].since, period[-1].until
         times = [since, *(write.answered_at for write in run.acknowledged if since < write.answered_at < until), until]
         for time, later in pairwise(times):
-            if later - time > run.deadline_s:
-                yield Finding("stuck-leader", is_certain=_is_certainly_stuck(run, period[0].primary, time, later))
+            if later - time > deadline_s and (tried := _kept_trying_s(run, primary, time, later)):
+                is_certain = _is_only_stuck(run, primary, time, later)
+                yield Finding("stuck-leader", is_certain=is_certain, is_proven=max(tried) > deadline_s)
 
 
-def _is_certainly_stuck(run: Run, primary: str, since: float, until: float) -> bool:
-    tries = [write.sent_at for write in run.writes if write.server == primary and since < write.sent_at < until]
-    if not tries or any(later - time > run.deadline_s / 3 for time, later in pairwise(tries)):
-        return False
-    for moment in run.within(tries[0], tries[-1]):
+def _kept_trying_s(run: Run, primary: str, since: float, until: float) -> list[float]:
+    """For each series of failed writes on the primary, how much of it lies between these times."""
+    timeout_s = run.timeout_s
+    series: list[tuple[float, float]] = []
+    for write in (write for write in run.writes if write.server == primary and not write.is_acknowledged):
+        goes_on = series and write.sent_at - series[-1][1] <= max(timeout_s, run.deadline_s / 3)
+        series.append(
+            (series.pop()[0] if goes_on else write.sent_at, min(write.answered_at, write.sent_at + timeout_s))
+        )
+    return [min(end, until) - max(begin, since) for begin, end in series if begin < until and since <= end]
+
+
+def _is_only_stuck(run: Run, primary: str, since: float, until: float) -> bool:
+    """Whether neither `convergence` nor `not-serving` can be late between these times."""
+    for moment in (moment for moment in run.within(since, until) if moment.since < until):
         due = duties.duty(run, moment)
         if not (due and due.is_read_only and duties.is_met(run, moment, due)) or moment.leading != {primary}:
             return False
-    timeout_s: float = run.value["client_timeout_s"]
-    return tries[-1] - tries[0] > run.deadline_s + timeout_s
+    return True
 
 
 def stepping_down(run: Run) -> Iterator[Finding]:

@@ -78,6 +78,7 @@ class Run:
         self.settings: Op = self.value["replication"]
         self.bounds: Op = self.value["bounds"]
         self.deadline_s: float = self.bounds["convergence_s"]
+        self.timeout_s: float = self.value.get("client_timeout_s", 2)
         self.holds_lock = bool(self.settings.get("holds_lock"))
         self.coordinators = frozenset(self.settings.get("deciders", ()))
         self.members = frozenset(self.value["ensemble"]) - self.coordinators

@@ -10,6 +10,7 @@ from tests.checker.referee.answers import (
     ACCEPTED,
     FAILED,
     HELD,
+    INCONCLUSIVE,
     NOT_VIOLATED,
     PASSED,
     UNCERTAIN,
@@ -64,13 +65,16 @@ def primary_answers(ops: list[Op]) -> dict[str, Answer]:
     """The worst level of each code, and the "outcome"."""
     run = Run(ops)
     findings = [finding for check in CHECKS for finding in check(run)]
-    answers = {code: worst(_answer(run, one) for one in findings if one.code == code) for code in PRIMARY_CODES}
-    outcome = worst([*answers.values(), _earned(run)])
+    proven = [one for one in findings if one.is_proven]
+    answers = {code: worst(_answer(run, one) for one in proven if one.code == code) for code in PRIMARY_CODES}
+    outcome = worst([*(_answer(run, one) for one in findings), _earned(run)])
     return answers | {"outcome": frozenset(PASSED if level == ACCEPTED else level for level in outcome)}
 
 
 def _answer(run: Run, finding: Finding) -> Answer:
     level = _level(run, finding)
+    if not finding.is_proven:
+        level = INCONCLUSIVE if level == FAILED else PASSED
     return frozenset([level] if finding.is_certain else [level, PASSED])
 
 
