@@ -386,7 +386,7 @@ def load(
         document = planning.campaign_document(document, path, find_hosts)
     for key, value in (changes or {}).items():
         old = document.get(key)
-        document[key] = old | value if isinstance(old, dict) else value
+        document[key] = old | value if isinstance(old, dict) and isinstance(value, dict) else value
     unreadable: list[Problem] = []
     time = toml_document.decode(document, CampaignPlan, unreadable, as_data=True).time
     if unreadable:  # this reports them with all other problems, before a Compose file is booted

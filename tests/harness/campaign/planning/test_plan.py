@@ -320,3 +320,7 @@ def test_the_keys_that_only_version_0_4_had_are_ignored(
         write(tmp_path, "[[targets]]")
     )
     assert ("[simulator]" in capsys.readouterr().err) == bool(processes)
+
+
+def test_an_option_overrides_a_key_whose_value_is_a_table_by_mistake(tmp_path: Path) -> None:
+    assert load(write(tmp_path, "length = { hours = 1 }"), changes={"length": "8h"}).length == "8h"
