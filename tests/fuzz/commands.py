@@ -94,7 +94,9 @@ class CaseResult(NamedTuple):
             lines = self.stderr.splitlines()
             if match := _RAW.search(self.stderr):
                 return f"raw error: {match[0]}: {self.stderr.strip()[max(0, match.start() - 80) : match.end() + 80]}"
-            if len(lines) > LINES_MAX or max(map(len, lines), default=0) > LINE_MAX:
+            # Before `--trust`, the user must see all that would run.  A cut in the quoted files could hide a command.
+            unquoted = [line for line in lines if not line.lstrip().startswith("|")]
+            if len(unquoted) > LINES_MAX or max(map(len, lines), default=0) > LINE_MAX:
                 return f"{len(lines)} lines, the longest of {max(map(len, lines))} characters"
         return ""
 
