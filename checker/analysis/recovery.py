@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Final
 
 from onethrone.checker.facts import restarts
-from onethrone.checker.facts.conditions import late_followers, seen_converged
+from onethrone.checker.facts.conditions import converged, late_followers
 from onethrone.checker.facts.fact import EFFECTS, View
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals
 from onethrone.checker.facts.table import Table, derived
@@ -48,7 +48,7 @@ def serving(table: Table, host: str, view: View = "sure") -> Intervals:
     joined = table.when("joined", of=host).seen(view)
     if host in late_followers(table.run):  # `convergence` does not wait for it, so its reads are the only check
         joined = ALWAYS - table.when("absent", "stopped", of=host).may
-    joined &= seen_converged(table) & healed(table, view)
+    joined &= converged(table, "recorded", "recorded") & healed(table, view)
     opposite: View = "may" if view == "sure" else "sure"
     booting = restarts.head_start(table, host, restarts.silent(table, host), deadline_ns(table.run), opposite)
     return joined - booting - table.when("no-clients", "outsider", "suspect", "diverged", of=host).may

@@ -64,6 +64,10 @@ class Gap:
         """Returns the hosts that must reach each other to end this gap."""
         return self.hosts
 
+    def peers_over_time(self, table: Table) -> list[tuple[int, int, frozenset[str]]]:
+        """Returns the start and end of each period of this gap, with the `peers` that could take part in it."""
+        return [(self.since, self.until, self.peers(table))]
+
     def shortage(self, table: Table) -> cpu.Shortage:
         """Returns what a lack of CPU time may have cost the hosts that must run to end this gap."""
         return cpu.shortage(table, cpu.with_dependencies(table, self.hosts), self.since, self.until)

@@ -37,6 +37,11 @@ class MajorityGap(Gap):
             periods = expected_majority(table, self.faults).within(since, until)
         return [majority for _, _, majority in periods if majority]
 
+    def peers_over_time(self, table: Table) -> list[tuple[int, int, frozenset[str]]]:
+        """Leaves out a crashed member while the others certainly were a majority without it."""
+        peers = self.peers(table)
+        return [(since, until, peers & now.hosts if now else peers) for since, until, now in self.certain(table)]
+
     def part(self, table: Table, since: int, until: int) -> Self:
         """Returns a part of this gap, with the hosts of the majority at that time."""
         hosts = frozenset(host for majority in self.majorities(table, since, until) for host in majority.hosts)

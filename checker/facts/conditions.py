@@ -592,15 +592,6 @@ def converged(table: Table, faults: View, roles: View) -> Intervals:
 
 
 @derived
-def seen_converged(table: Table) -> Intervals:
-    """Returns the times at which the group agreed on a leader, either as recorded or certainly.
-
-    A host's later report can prove that an earlier report happened before its recorded time.
-    """
-    return converged(table, "recorded", "recorded") | converged(table, "sure", "sure")
-
-
-@derived
 def leaders(table: Table) -> StepFunction[Hosts]:
     """Returns the servers that lead a quorum at each instant, taking all timestamps at face value."""
     return conditions(table, "recorded").combine(parties(table, "recorded"), lambda now, led: now.leaders(led))

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from onethrone.checker.facts import dns
+from onethrone.checker.facts import dns, servers
 from onethrone.checker.facts.fact import SLOWING
 from onethrone.checker.facts.faults import RecordedFault
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span, union
@@ -87,14 +87,12 @@ def absences(table: Table) -> list[Span]:
     members = set(table.hosts("voter")) | set(table.hosts("undecided"))
     spans = [span for _, extent in table.rows("drops") for span in extent.may]
     for host in (*table.run.ensemble, *table.run.services):
+        own = table.when(*OFFLINE, of=host).may
         # A server never reports a state in a group that it does not belong to, so it would seem absent forever.
-        kinds = (*OFFLINE, "absent") if host in members or table.group is None else OFFLINE
-        own = table.when(*kinds, of=host).may
+        if host in table.run.ensemble and (host in members or table.group is None):
+            left_at = min((one.since for one in servers.absences(table, host)), default=FOREVER)
+            own |= table.when("absent", of=host).may.within(left_at, FOREVER)
         spans += own
-        # A clock error can merge an exit with the first boot, which is left out below.
-        for _, booted_at in own.overlapping(-FOREVER, -FOREVER + 1) if host in members else ():
-            exits = [op.earliest for op in table.by_host("stopped")[host] if op.earliest < booted_at]
-            spans += [(min(exits), booted_at)] if exits else []
     return sorted({span for span in spans if span[0] > -FOREVER})
 
 

@@ -179,7 +179,10 @@ def _explanations(table: Table) -> Iterator[Explanation]:
             yield "reason"
         elif loss.tenure.since in undone_failovers.by_promotion(table) and loss.earliest > started_up_at:
             yield "none"
-        elif in_election or _is_expected(table, loss, previous):
+        elif _is_expected(table, loss, previous):
+            provoked_at = loss.latest
+            yield "reason"
+        elif in_election:
             yield "reason"
         elif not _has_reason(table, loss, previous) or _is_second_failover(table, loss, previous):
             yield "none"

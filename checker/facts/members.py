@@ -72,7 +72,9 @@ class MembershipChanges:
             elif op.f == "state" or not self.membership.has_undecided:
                 continue
             now = max(now, op.time)
-            running = [host for host in table.run.ensemble if now not in table.when("stopped", of=host).recorded]
+            running = {host for host in table.run.ensemble if now not in table.when("stopped", of=host).recorded}
+            if op.f == "stopped":  # even if a clock error leaves no time between the exit and the restart
+                running.discard(str(op.process))
             self.decided.update((change.change, now) for change in self.membership.decide(running))
             yield now, frozenset(self._facts())
 

@@ -22,6 +22,7 @@ import re
 from collections import defaultdict
 from typing import Final
 
+from onethrone.checker.facts import servers
 from onethrone.checker.facts.conditions import parties
 from onethrone.checker.facts.fact import ON_HOSTS, Extent, Fact, Rows, View
 from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
@@ -65,14 +66,10 @@ def _refusals(table: Table) -> dict[str | None, list[int]]:
 @derived
 def lives(table: Table, host: str) -> list[Span]:
     """Returns the span from each restart of a host's server until that process ended."""
-    absences, stopped = table.when("absent", of=host).may.spans[1:], table.when("stopped", of=host).recorded
-    spans = []
-    for position, (since, until) in enumerate(absences):
-        started_at = max([since, *(end for _, end in stopped.overlapping(since, until))])
-        ended_at = absences[position + 1][0] if position + 1 < len(absences) else FOREVER
-        if started_at < ended_at:
-            spans.append((started_at, ended_at))
-    return spans
+    absences = [one for one in servers.absences(table, host) if not one.is_first_boot]
+    # Without a reported exit, the two lives must touch, so that `head_start` sees no break between them.
+    ends = [*(one.since if one.has_exit else one.restarted_at for one in absences), FOREVER]
+    return [(one.restarted_at, end) for one, end in zip(absences, ends[1:], strict=True) if one.restarted_at < end]
 
 
 @derived

@@ -16,7 +16,8 @@ The rules:
 
 1.  A report holds until the host's next report. It possibly holds from its earliest time to the latest time of the
     next, and certainly holds from its latest time to the earliest time of the next. A report's latest time is never
-    after that of a later report, so one exact report limits the clock errors of all earlier ones.
+    after that of a later report, so one exact report limits the clock errors of all earlier ones. If two recorded times
+    contradict the order of their reports, the less precise time moves to the other.
 2.  A killed server cannot report its death, and some do not report their start.  The nemesis's `ok` is used instead.
 3.  A state that follows a `stopped` is a late line of the old process.
 
@@ -29,8 +30,8 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterator
-from itertools import accumulate
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, groupby
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -65,6 +66,22 @@ class _Moment(NamedTuple):
         return self.earliest == self.time == self.latest
 
 
+class Absence(NamedTuple):
+    """One period in which a server was stopped or booting, in ns. Unlike the fact `absent`, it never merges with the
+    next one, whatever the clock errors.
+    """
+
+    since: int
+    """The earliest time of the exit, or of the restart if no exit was reported."""
+    until: int
+    """The latest time of the next state."""
+    restarted_at: int
+    """The recorded time of the last restart, or `FOREVER` if the server stayed stopped."""
+    has_exit: bool
+    is_first_boot: bool
+    """Whether the server had not reported any state yet."""
+
+
 def may_follow(follower: LeaderRef, leader: LeaderRef) -> bool:
     """Returns True if a server that names the leader `follower` may be following `leader`. None matches anything."""
     return follower[0] in (None, leader[0]) and (leader[1] is None or follower[1] in (None, leader[1]))
@@ -81,7 +98,7 @@ def facts(table: Table) -> Rows:
         ends: dict[Fact, list[tuple[_Moment, _Moment]]] = defaultdict(list)
         began: dict[Fact, _Moment] = {}
         previous: list[Fact] = []
-        for moment, current in _dated(list(_changes(table, host))):
+        for _, moment, current in _timeline(table, host):
             if current != previous:
                 for fact in previous:
                     if fact not in current:
@@ -92,18 +109,66 @@ def facts(table: Table) -> Rows:
         yield from ((fact, _between(pairs)) for fact, pairs in ends.items())
 
 
-def _dated(changes: list[tuple[Op, list[Fact]]]) -> list[tuple[_Moment, list[Fact]]]:
-    """Replaces the op in each of a host's state changes with its earliest, recorded and latest possible time.
+@derived
+def _timeline(table: Table, host: str) -> list[tuple[Op, _Moment, list[Fact]]]:
+    """Returns each of a host's state changes in order, with its time and the facts that hold after it."""
+    ops, after = zip(*_changes(table, host), strict=True)
+    return list(zip(ops, _moments(ops), after, strict=True))
 
-    The changes are in order, so a later report limits how late an earlier change can have happened.
+
+def _moments(ops: Sequence[Op]) -> list[_Moment]:
+    """Returns the earliest, recorded and latest time of each of a host's reports, which are in order.
+
+    A later report limits how late an earlier one can have happened. The recorded times never decrease, or else a server
+    would be recorded as stopped and as leading at once.
     """
-    dated, limit = [], FOREVER
-    for op, current in reversed(changes):
-        earliest, latest = op.earliest, op.latest
+    moments: list[_Moment] = []
+    limit, next_time, next_error = FOREVER, FOREVER, 0
+    for op in reversed(ops):
+        earliest, latest, error = op.earliest, op.latest, op.time_error or 0
         if op.index >= 0:  # the ops that this module inserts have no certain place among the host's reports
             latest = limit = max(earliest, min(latest, limit))
-        dated.append((_Moment(earliest, op.time, latest), current))
-    return dated[::-1]
+        if op.time <= next_time or error <= next_error:
+            next_time, next_error = op.time, error
+        moments.append(_Moment(earliest, max(earliest, min(next_time, latest)), latest))
+    moments.reverse()
+    times = accumulate((moment.time for moment in moments), max)
+    return [_Moment(earliest, time, latest) for (earliest, _, latest), time in zip(moments, times, strict=True)]
+
+
+@derived
+def absences(table: Table, host: str) -> list[Absence]:
+    """Returns each period from an exit or a restart of a server until its next state, in order."""
+    absent, stopped = Fact("absent", host), Fact("stopped", host)
+    found, timeline = [], _timeline(table, host)
+    for is_absent, group in groupby(range(len(timeline)), lambda position: absent in timeline[position][2]):
+        if not is_absent:
+            continue
+        positions = list(group)
+        exits = [position for position in positions if position > 0 and stopped in timeline[position][2]]
+        is_first_boot = positions[0] == 0
+        if is_first_boot and not exits:
+            continue
+        began = timeline[exits[0] if is_first_boot else positions[0]][1]
+        restarted = timeline[exits[-1] + 1][1] if exits else began
+        until = max(timeline[positions[-1] + 1][1].latest, began.earliest + 1)
+        found.append(Absence(began.earliest, until, restarted.time, bool(exits), is_first_boot))
+    return found
+
+
+def latest_time(table: Table, report: Op) -> int:
+    """Returns the latest time at which a host's report can have happened, given the host's later reports."""
+    host = str(report.process)
+    if table.uncertainty(["order"], [host], report.earliest, report.latest):
+        return report.latest
+    groups = table.root.groups.values()
+    return min((_latest_times(group, host).get(report.index, report.latest) for group in groups), default=report.latest)
+
+
+@derived
+def _latest_times(table: Table, host: str) -> dict[int, int]:
+    """Maps the index of each of a host's reports to its latest time."""
+    return {op.index: moment.latest for op, moment, _ in _timeline(table, host)}
 
 
 def _between(pairs: list[tuple[_Moment, _Moment]]) -> Extent:
@@ -232,9 +297,9 @@ def crashes(table: Table) -> Rows:
         # A crash may begin before the server has certainly stopped: an exit has a clock error, and a restart may show
         # only in its `started`. As an ordinary absence, that time would restart a deadline's timer.
         early = [
-            (since, until)
-            for since, until in absent.spans[1:]
-            if not ours.touches(since, min(until, stopped.first_from(since)))
+            (one.since, one.until)
+            for one in absences(table, fact.host)
+            if not one.is_first_boot and not ours.touches(one.since, min(one.until, stopped.first_from(one.since)))
         ]
         spans = [
             (since, min(until, down.first_from(since)))

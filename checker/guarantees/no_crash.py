@@ -43,7 +43,7 @@ from onethrone.checker.analysis import reported_errors
 from onethrone.checker.deadlines.boots import boots
 from onethrone.checker.deadlines.comparison import compare
 from onethrone.checker.deadlines.interface import Gap
-from onethrone.checker.facts import dns, members
+from onethrone.checker.facts import dns, members, servers
 from onethrone.checker.facts.fact import Fact
 from onethrone.checker.facts.intervals import FOREVER, NEVER, Intervals, union
 from onethrone.checker.facts.power_cuts import without_power
@@ -115,8 +115,8 @@ UNSUPERVISED: Final = ExitRules()
 def check(table: Table, rules: ExitRules = UNSUPERVISED) -> Result:
     """Checks the exits of all servers. It takes the run's table, because an exit concerns all groups of a process."""
     came_up = table.ops("phase") or (table.end and table.end.complete)  # otherwise the run says what went wrong
-    servers = [host for host in table.run.ensemble if host not in table.run.election_model.outside_contenders]
-    by_host = [rules.exits(table, host) for host in servers if came_up]
+    hosts = [host for host in table.run.ensemble if host not in table.run.election_model.outside_contenders]
+    by_host = [rules.exits(table, host) for host in hosts if came_up]
     exits = sorted((one for own in by_host for one in own), key=lambda one: one.op.time)
     findings, reasons = Findings(table, GUARANTEE.name), []
     for op, cause in exits:
@@ -215,10 +215,7 @@ def _is_same_process(table: Table, first: Op, second: Op) -> bool:
     """
     if None not in (first.value.pid, second.value.pid):
         return bool(first.value.pid == second.value.pid)
-    # The host reported no start between the two, so only the end of a kill can have restarted the server. Without a
-    # kill, a break in `stopped` is a later start that a clock error dates too early.
-    stopped, down = (table.when(kind, of=str(first.process)) for kind in ("stopped", "down"))
-    return not (down.may.touches(first.earliest, second.latest) and stopped.recorded.gaps(first.time, second.time))
+    return not table.when("stopped", of=str(first.process)).recorded.gaps(first.time, second.time)
 
 
 @derived
@@ -240,7 +237,7 @@ def _may_be_kill(table: Table, op: Op, previous_at: int) -> bool:
     A kill lasts until the host has restarted the server, so the new process may crash during it. That exit is not ours.
     """
     host = str(op.process)
-    kills = _attempted(table, host, "down").overlapping(op.earliest - 1, op.latest + 1)
+    kills = _attempted(table, host, "down").overlapping(op.earliest - 1, servers.latest_time(table, op) + 1)
     started = last_until(table.by_host("started")[host], op.time - 1)
     killed = table.when("down", of=host).recorded
     is_first = any(
@@ -271,19 +268,19 @@ def cause_of(table: Table, op: Op, previous_at: int, is_rejoining: bool, rules: 
 
     `previous_at` is the time of the server's previous exit. The module's docstring lists the rules.
     """
-    host = str(op.process)
-    if _attempted(table, host, "broken", "data", "name").touches(op.earliest, op.latest):
+    host, latest = str(op.process), servers.latest_time(table, op)
+    if _attempted(table, host, "broken", "data", "name").touches(op.earliest, latest):
         return "explained"
     permitted = [_permitted(table, fault_type) for fault_type in op.value.permitted_by]
     if op.value.is_abort or op.value.is_sigkill or not is_rejoining:  # a failed start counts toward `cannot-start`
         permitted.append(rules.may_exit(table, op.value))
-    if union(permitted).touches(op.earliest, op.latest):
+    if union(permitted).touches(op.earliest, latest):
         return "by_design"
     if _may_be_outsider(table, op):
         return "non_members"
     if op.value.is_sigkill:
         return "killed"
-    is_misled = is_rejoining and table.when("names", of=host).may.touches(previous_at, op.latest)
+    is_misled = is_rejoining and table.when("names", of=host).may.touches(previous_at, latest)
     if is_misled or _aftereffects(table, host).touches(op.time, op.time):
         return "explained"
     return "rejoining" if is_rejoining and not op.value.is_abort else "crash"
@@ -432,7 +429,7 @@ def _is_failed_start(table: Table, one: Exit) -> bool:
         return one.cause == "rejoining"
     op, host = one.op, str(one.op.process)
     excuses = _attempted(table, host, "broken", "data", "name") | _lasting_damage(table, host)
-    return op.time in _aftereffects(table, host) and not excuses.touches(op.earliest, op.latest)
+    return op.time in _aftereffects(table, host) and not excuses.touches(op.earliest, servers.latest_time(table, op))
 
 
 def _check_last_starts(table: Table, findings: Findings, exits: list[Exit], rules: ExitRules) -> list[Reason]:
@@ -505,7 +502,7 @@ def _report_violation(table: Table, findings: Findings, kind: ViolationType, op:
     stopped: Stopped = op.value
     if not (stopped.is_failure or stopped.is_graceful):
         return [_reason("crashed", op, f"{conclusion}, but its exit status is unknown")]
-    if _attempted(table, str(op.process), "unknown").touches(op.earliest, op.latest):
+    if _attempted(table, str(op.process), "unknown").touches(op.earliest, servers.latest_time(table, op)):
         return [_reason("uncertain", op, "perhaps because of a fault with unknown effects")]
     numbers = {"signal" if stopped.how == "signal" else "status": stopped.code}
     host = str(op.process)

@@ -27,7 +27,8 @@ from onethrone.checker.deadlines.comparison import compare
 from onethrone.checker.deadlines.interface import Gap, GapRule
 from onethrone.checker.facts import dns, writes
 from onethrone.checker.facts.conditions import NOBODY, Conditions, Hosts, conditions, parties
-from onethrone.checker.facts.intervals import Intervals, Span
+from onethrone.checker.facts.fact import View
+from onethrone.checker.facts.intervals import Intervals, Span, union
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.interface import ViolationType
 from onethrone.checker.model.results import DNS_FAULT, Reason, Result, ViolationRecord, format_duration, seconds
@@ -204,10 +205,10 @@ def describe(outages: Sequence[ViolationRecord]) -> str:
     return f"Attributed to DNS faults, so not counted as a violation: {events}{more}."
 
 
-def _after_unverified_faults(table: Table, gap: Gap) -> Intervals:
-    """Returns the times that only unverified DNS faults would add to a gap's deadline."""
-    peers = gap.peers(table)
-    return dns.allowances(table, peers, "may") - dns.allowances(table, peers, "sure")
+def _after_faults(table: Table, gap: Gap, view: View) -> Intervals:
+    """Returns the times after DNS faults that certainly or possibly extend a gap's deadline."""
+    periods = gap.peers_over_time(table)
+    return union(dns.allowances(table, peers, view).within(since, until) for since, until, peers in periods)
 
 
 RULES = (
@@ -218,8 +219,8 @@ RULES = (
         label="for DNS timeouts and caches",
         when="A [DNS fault](#dns-faults) between two of the hosts has ended, but a lookup may still be pending, or a "
         "cache may hold the wrong answer.",
-        allowance=lambda table, gap: dns.allowances(table, gap.peers(table), "sure").within(*gap.span),
-        uncertainty=lambda table, gap: _after_unverified_faults(table, gap).within(*gap.span),
+        allowance=lambda table, gap: _after_faults(table, gap, "sure"),
+        uncertainty=lambda table, gap: _after_faults(table, gap, "may") - _after_faults(table, gap, "sure"),
         reason=lambda _table, _gap: Reason("uncertain", "an unverified DNS fault may have left wrong answers behind"),
     ),
     GapRule(

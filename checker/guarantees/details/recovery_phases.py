@@ -11,7 +11,6 @@ from onethrone.checker.facts.conditions import (
     certain_majority,
     conditions,
     converged,
-    seen_converged,
 )
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import Intervals, Span
@@ -75,11 +74,10 @@ def _converged_in(table: Table, phase: str) -> bool:
         for start, end, majority in certain_majority(table).within(since, until):
             if majority is None or majority.gray:
                 continue
-            seen = seen_converged(table).within(start, end) - table.when("unanswered").may
+            seen = converged(table, "recorded", "recorded").within(start, end) - table.when("unanswered").may
             seen -= table.when("assumed", of=majority.hosts).recorded
             for host in majority.hosts - majority.undecided:  # even a stalled one
-                joined = table.when("joined", of=host)
-                seen &= joined.recorded | joined.sure
+                seen &= table.when("joined", of=host).recorded
             if phase == "everyone":
                 seen -= table.when(*EFFECTS, "changing").may
                 for host in conditions(table, "sure").at(end - 1).voters - majority.hosts:

@@ -143,6 +143,16 @@ class Case:
         own = self.those(*LIFE, by=report["process"])
         return min(map(latest, own[own.index(report) :]))
 
+    def time_by_order(self, report: Op) -> int:
+        """The recorded time. If two times contradict the order, the less precise one moves, or else the second."""
+        own = self.those(*LIFE, by=report["process"])
+
+        def moved_back(n: int) -> int:
+            better = (op for op in own[n:] if op.get("time_error", 0) < own[n].get("time_error", 0))
+            return max(earliest(own[n]), min([own[n]["time"], *(op["time"] for op in better)]))
+
+        return max(map(moved_back, range(own.index(report) + 1)))
+
     def ran_before(self, host: str) -> bool:
         """Whether the server was running when the history began."""
         return self.roles[host] != "spare" and [op["f"] for op in self.those(*LIFE, by=host)[:1]] != ["started"]

@@ -85,12 +85,19 @@ def _may_be_no_member(case: Case, stop: Op) -> bool:
     return since < changes(case).decided_at[name] and not (was_accepted and has_joined)
 
 
+def _latest_exit(case: Case, stop: Op, after: list[Op]) -> int:
+    """An exit cannot have happened after a later report of its host, other than a late line of the old process."""
+    later = [op for op in after if op["f"] != "state"] + list(_without_late_lines([stop, *after]))
+    return latest(stop) if stop["process"] in case.disordered else min(map(latest, [stop, *later]))
+
+
 def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[Answer]:
     """The answer of each row that applies.  The first one decides."""
     host, value = stop["process"], stop["value"]
-    begun = [fault for fault in faults(case) if fault.since <= latest(stop)]
+    at_latest = _latest_exit(case, stop, after)
+    begun = [fault for fault in faults(case) if fault.since <= at_latest]
     active = [fault for fault in begun if earliest(stop) <= fault.until]
-    during = [moment for moment in moments(case) if moment.since <= latest(stop) and earliest(stop) <= moment.until]
+    during = [moment for moment in moments(case) if moment.since <= at_latest and earliest(stop) <= moment.until]
     graceful = _signal(stop) == SIGTERM or (value.get("how"), value.get("code", 0)) == ("exit", 0)
     orderly = case.shutdown < inf and case.end.get("complete", not case.is_truncated) and host not in case.silent
     if "asked" in value or value.get("how") == "power":
@@ -123,7 +130,7 @@ def _rows(case: Case, stop: Op, before: list[Op], after: list[Op]) -> Iterator[A
         yield OPEN
     if any(("down", host) in fault.effects and not fault.verified for fault in recent):
         yield OPEN
-    killed = any(("down", host) in m.may for m in moments(case) if joined <= m.until and m.since <= latest(stop))
+    killed = any(("down", host) in m.may for m in moments(case) if joined <= m.until and m.since <= at_latest)
     if killed and _signal(stop) not in ABORTS:
         yield HELD if any(map(_has_joined, after)) and "last_lines" not in value else OPEN
     known = "code" in value or value.get("how") == "exit"

@@ -30,8 +30,9 @@ def linearizable(case: Case) -> Iterator[Answer | Finding]:
             yield Finding(VIOLATED, CODES["linearizable"][1:])
         elif shown:
             yield from (Finding(answer, ("lost-write",)) for answer in _losses(case, on_key))
-        finals = [op["type"] for invoke, op in on_key if op["f"] == "read-list" and _final_read_before(case, invoke)]
-        if finals and "ok" not in finals:
+        reads = [op for op in ops if (op["f"], op["type"], op["value"][0]) == ("read-list", "invoke", key)]
+        finals = [invoke for invoke in reads if _final_read_before(case, invoke)]
+        if finals and not any(invoke in finals and op["type"] == "ok" for invoke, op in on_key):
             yield UNCERTAIN
     appends = [call for call in calls if call[1]["f"] == "append"]
     yield UNCERTAIN if len(appends) >= 20 and not shown else _stopped(case, appends, shown)

@@ -90,6 +90,11 @@ def _acks(case: Case) -> list[int]:
     return [op["time"] for op in ops if op["f"] in ("create", "append") and op["type"] == "ok"]
 
 
+def _tick(case: Case, moment: Moment, duty: object, due: Majority | None, *, runs: bool = True) -> Tick:
+    hosts, real = due.hosts if due else NOBODY, certain(case, moment)
+    return Tick(moment, duty, hosts, runs, missing=hosts - real.hosts if real else NOBODY)
+
+
 @lru_cache(maxsize=8)
 def _leaderless(case: Case, reading: str) -> list[Tick]:
     ticks = []
@@ -99,7 +104,7 @@ def _leaderless(case: Case, reading: str) -> list[Tick]:
             stretch = list(some)
             is_inside = stretch[0] is not period[0] and stretch[-1] is not period[-1]
             met = led and not (is_inside and _is_brief(case, stretch[0].since, stretch[-1].until, reading))
-            ticks += [Tick(moment, None if met else due, due.hosts if due else NOBODY, not led) for moment in stretch]
+            ticks += [_tick(case, moment, None if met else due, due, runs=not led) for moment in stretch]
     return ticks
 
 
@@ -376,7 +381,7 @@ def _unserved(case: Case, reading: str) -> Iterator[Tick]:
                 else None
             )
         duty = due and (due, sum(time <= moment.since for time in restarts), reading == BEST_CASE and moment.members)
-        yield Tick(moment, duty, due.hosts if due else NOBODY)
+        yield _tick(case, moment, duty, due)
 
 
 def _pauses_for_final_reads(case: Case) -> Iterator[Span]:

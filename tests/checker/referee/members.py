@@ -140,9 +140,10 @@ class Changes:
         )
 
     def _is_dated_as_stopped(self, host: str, time: float) -> bool:
-        """The recorded time of an exit counts, even if a clock error dates an earlier report of the host after it."""
-        reports = [*self.case.those("started", "stopped", by=host), {"time": inf}]
-        return any(one["f"] == "stopped" and one["time"] <= time < two["time"] for one, two in pairwise(reports))
+        """Whether the time lies between the recorded times of an exit and of the next start."""
+        reports = self.case.those("started", "stopped", by=host)
+        spans = pairwise([*map(self.case.time_by_order, reports), inf])
+        return any(op["f"] == "stopped" and a <= time < b for op, (a, b) in zip(reports, spans, strict=True))
 
     def _decide(self, name: str, time: float) -> None:
         change = self.undecided[name]

@@ -65,14 +65,32 @@ def joined(some: Iterable[Moment]) -> list[Span]:
 @lru_cache(maxsize=40)
 def lives(case: Case, host: str) -> list[Span]:
     """From each restart of a server that had reported a state, until it was gone again."""
-    rows = _reported(case, host)
-    absences = [may for fact, _, may in rows if fact[0] == "absent"][1:]
-    starts = [(sure[1] + may[1]) / 2 for fact, sure, may in rows if fact[0] == "stopped"]
-    found = []
-    for (since, until), (ended, _) in pairwise([*absences, (inf, inf)]):
-        started = max([since, *(time for time in starts if since <= time <= until)])
-        found += [(started, ended)] if started < ended else []
-    return found
+    found: list[Span] = []
+    started, has_reported = None, False
+    for (_, _, before, _), (early, _, facts, time) in pairwise(_reports(case, host)):
+        has_reported |= ("absent", host) not in before
+        is_restart = has_reported and ("boots", host) in facts - before
+        if started is not None and (is_restart or ("stopped", host) in facts):
+            # A process that exits while it is still booting has not begun a life.
+            found += [] if ("absent", host) in before else [(started, time if is_restart else early)]
+            started = None
+        if is_restart:
+            started = time
+    found += [] if started is None else [(started, inf)]
+    return [(since, until) for since, until in found if since < until]
+
+
+def first_absence(case: Case, host: str) -> float:
+    """The earliest time at which the server can have exited or restarted. Its first boot is neither."""
+    changes = pairwise(_reports(case, host))
+    return min(
+        (
+            early
+            for (_, _, before, _), (early, _, facts, _) in changes
+            if ("stopped", host) in facts or ("absent", host) in facts - before
+        ),
+        default=inf,
+    )
 
 
 def _closed_ports(case: Case, host: str) -> Iterator[tuple[Fact, Span, Span]]:
@@ -92,19 +110,19 @@ def _closed_ports(case: Case, host: str) -> Iterator[tuple[Fact, Span, Span]]:
 @lru_cache(maxsize=40)
 def _reported(case: Case, host: str) -> list[tuple[Fact, Span, Span]]:
     """Each fact that the host reports, with a time in which it surely holds, and the one in which it may."""
-    said = [*_reports(case, host), (inf, inf, set[Fact]())]
+    said = [*_reports(case, host), (inf, inf, set[Fact](), inf)]
     rows = []
-    for n, (early, late, facts) in enumerate(said):
+    for n, (early, late, facts, _) in enumerate(said):
         for fact in facts - said[n - 1][2]:
             end = next(report for report in said[n:] if fact not in report[2])
             rows.append((fact, (late, end[0]), (early, max(end[1], early + 1))))
     return rows
 
 
-def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
-    """The earliest and the latest time of each report, and what holds after it."""
+def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact], float]]:
+    """The earliest and the latest time of each report, what holds after it, and its recorded time."""
     at_first: set[Fact] = {("absent", host), ("unheard", host), ("boots" if _ran(case, host) else "stopped", host)}
-    said = [(-inf, -inf, at_first)]
+    said = [(-inf, -inf, at_first, -inf)]
     own: list[int] = []
     stand_ins = dict(_stand_ins(case, host))
     restarts = [op["time"] for op in case.ops if stand_ins.get(op["index"]) == "started"]
@@ -129,9 +147,10 @@ def _reports(case: Case, host: str) -> list[tuple[float, float, set[Fact]]]:
             facts.add(("crashed", host))
         if op["process"] == host:  # the host's earlier reports cannot have happened after this one
             for n in own:
-                said[n] = (said[n][0], max(said[n][0], min(said[n][1], latest(op))), said[n][2])
+                said[n] = (said[n][0], max(said[n][0], min(said[n][1], latest(op))), *said[n][2:])
             own.append(len(said))
-        said.append((earliest(op), latest(op), facts))
+        time = case.time_by_order(op) if op["process"] == host else op["time"]
+        said.append((earliest(op), latest(op), facts, time))
     return said
 
 

@@ -18,7 +18,7 @@ from tests.checker.referee.case import LIFE, SECOND, Case, Op, Span, earliest, l
 from tests.checker.referee.faults import GRAY, allowances, faults, is_over, steps
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.members import changes
-from tests.checker.referee.moments import Moment, certain, has, joined, leaders, majority, moments
+from tests.checker.referee.moments import Moment, certain, first_absence, has, joined, leaders, majority, moments
 from tests.checker.referee.safety import leaderships
 from tests.checker.referee.waits import is_unobserved, within
 
@@ -72,13 +72,13 @@ def _absences(case: Case) -> list[tuple[str, Span]]:
     """When each server was offline after its first boot, and when each of its links dropped all packets."""
     found = []
     for host in case.roles:
-        kinds = ("down", "paused", "absent") if host in case.voters or not case.group else ("down", "paused")
-        spans = joined(moment for moment in moments(case) if has(moment.may, host, *kinds))
-        found += [(host, span) for span in spans if span[0] > moments(case)[0].since]
-        if spans and spans[0][0] == moments(case)[0].since and any(host in m.members.voters for m in moments(case)):
-            # A clock error can merge a voter's exit with its first boot.
-            exits = [earliest(op) for op in case.those("stopped", by=host) if earliest(op) < spans[0][1]]
-            found += [(host, (min(exits), spans[0][1]))] if exits else []
+        since = first_absence(case, host) if host in case.voters or not case.group else inf
+        offline = (
+            moment
+            for moment in moments(case)
+            if has(moment.may, host, "down", "paused") or (moment.since >= since and has(moment.may, host, "absent"))
+        )
+        found += [(host, span) for span in joined(offline)]
     for link in {fact for moment in moments(case) for fact in moment.may if fact[0] == "drops"}:
         found += [(link[1], span) for span in joined(moment for moment in moments(case) if link in moment.may)]
     return found
@@ -228,11 +228,9 @@ def _unprovoked(case: Case, *, surely: bool) -> tuple[list[Loss], list[Loss]]:
     found, coincidences, provoked = [], [], -inf
     for previous, loss in pairwise([None, *losses]):
         assert loss
-        if loss.report["f"] != "state":
+        if loss.report["f"] != "state" or _needs_no_fault(case, loss, is_first=not previous, surely=surely):
             provoked = loss.until
-        elif (loss.since <= provoked + case.convergence and _was_outvoted(case, loss)) or _needs_no_fault(
-            case, loss, is_first=not previous, surely=surely
-        ):
+        elif loss.since <= provoked + case.convergence and _was_outvoted(case, loss):
             continue
         elif not _has_reason(case, loss, previous, surely=surely):
             found.append(loss)

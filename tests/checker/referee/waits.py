@@ -26,6 +26,8 @@ class Tick(NamedTuple):
     runs: bool = True
     expected: Hosts = frozenset()
     """Further hosts whose stalls count, because they have to act in the worst case."""
+    missing: Hosts = frozenset()
+    """The hosts without which the others certainly were a healthy majority."""
 
 
 Wait = list[Tick]
@@ -53,10 +55,13 @@ def grown(case: Case, wait: Wait, deadline: float, *, is_best_case: bool = True)
         most = {name: max((size[name] for size in sizes), default=0) for name in ("loss", "delay_s", "drift")}
         return SECOND * (most["loss"] > 0) + ns(20 * most["delay_s"]) + most["drift"] * deadline
 
+    def may_be_misled(tick: Tick) -> bool:
+        return within(tick.moment, (span for hosts, span in allowed if not hosts & tick.missing))
+
     after_dns = allowances(case, verified_only=not is_best_case)
-    allowed = [span for hosts, span in after_dns if len(wait[0].hosts) > 1 and hosts <= wait[0].hosts]
+    allowed = [(hosts, span) for hosts, span in after_dns if len(wait[0].hosts) > 1 and hosts <= wait[0].hosts]
     minor = [tick.moment.surely_small for tick in wait] + [tick.moment.small for tick in wait if is_best_case]
-    return deadline + max(map(added, minor)) + length(t for t in wait if within(t.moment, allowed))
+    return deadline + max(map(added, minor)) + length(filter(may_be_misled, wait))
 
 
 def is_unobserved(case: Case, *hosts: str) -> bool:
