@@ -13,7 +13,8 @@ A claim is a line in which a server says that it is the leader, or names the lea
 2.  The new leader took over when it claimed leadership, or else at some time before a follower's claim.
 3.  Servers whose logs we do not have may have had a leader. So only the last election counts for the lower bound,
     unless the leaderless servers rule out a quorum, or no epoch was skipped.
-4.  A line that was not understood may have been the beginning or the end of the gap.
+4.  A line that was not understood may have been the beginning or the end of the gap. A follower's claim may also
+    have been its end, if the named leader's log shows no win at all, and so may have been filtered.
 5.  Times on two clocks are compared with the worst offset that fits the logs. An unlimited offset gives no bound.
 6.  A lease needs no quorum, and standbys may not log who holds it. So a candidate without a log may have held the
     lease during any long gap, unless several candidates had trouble with the lock service. A lease also outlives its
@@ -79,6 +80,9 @@ def set_length_bounds(
     if imported.has_quorum and (proofs := _late_proofs_of_loss(reports, rules_out_quorum)):
         lost, gap.is_uncertain = proofs, True
     gap.at_least_ns = 0 if is_blind else _lower_bound_ns(reports, lost, clues, imported, is_certain)
+    if old and old.seen_by != old.host and imported.has_quorum:
+        claims, timeouts = old.followers.items(), _timeouts(reports, clues)
+        alive = [_allow_for_a_late_message(sign, timeouts) if sign in claims else sign for sign in alive]
     longest = (_time_between(start, Moment(*end), imported, 1) for start in alive for end in reports.claims.items())
     gap.at_most_ns = min((max(ns, gap.at_least_ns) for ns in longest if ns is not None), default=None)
     gap.is_uncertain |= is_blind or (not (is_certain or gap.is_partial or gap.is_routine) and _may_be_out_of_touch(gap))
@@ -99,7 +103,8 @@ def _lower_bound_ns(
     """
     gap, last = reports.gap, reports.last
     left = {host: max(state.time, gap.since) for host, state in reports.departures.items()}
-    if any(clue.kind == "unclear" and left.get(clue.host, gap.until) < clue.time <= gap.until for clue in clues):
+    is_unclear = any(c.kind == "unclear" and left.get(c.host, gap.until) < c.time <= gap.until for c in clues)
+    if is_unclear or reports.unconfirmed:
         gap.is_uncertain, gap.fades_out = True, gap.fades_out or not reports.claims
         return 0
     is_unproven = reports.fall == "unknown" or (not is_certain and gap.length_ns > NEAR_NS)
@@ -229,6 +234,15 @@ def _signs_of_life(reports: GapReports, clues: list[Clue], imported: Imported) -
     yield from (sign for sign in signs if sign.time <= gap.since)
 
 
+def _allow_for_a_late_message(sign: Moment, timeouts: list[Clue]) -> Moment:
+    """Moves a follower's claim back in time, if a timeout of unknown length followed soon afterward.
+
+    The follower may then have got only one message, which packet loss delayed until the leader had stepped down.
+    """
+    untimed = [clue.time for clue in timeouts if clue.host == sign.host and not clue.longest_s]
+    return Moment(sign.host, min([sign.time, *(time - TIMEOUT_MAX_NS for time in untimed)]))
+
+
 def _timeouts(reports: GapReports, clues: list[Clue]) -> list[Clue]:
     """Returns, for each follower, the timeout with which it gave up on the old leader as the gap began."""
     lasts: dict[str, Clue] = {}
@@ -275,12 +289,12 @@ def _signs_of_loss(reports: GapReports, clues: list[Clue]) -> Iterator[Moment]:
 
 
 def _late_proofs_of_loss(reports: GapReports, rules_out_quorum: Callable[[Iterable[str]], bool]) -> list[Moment]:
-    """Returns the moments that rule out a quorum, if an unexplained gap began well before them, or else no moments.
+    """Returns the moments that rule out a quorum, if the gap began well before them, or else no moments.
 
-    Such a gap has no known old leader and no cause. Its first server may only have been restarting or isolated while
-    the other servers had a leader.
+    This applies to a gap with no known old leader, unless the cluster was starting. Its first server may only have been
+    restarting or isolated while the other servers had a leader.
     """
-    if reports.old or reports.gap.cause != "unknown":
+    if reports.old or reports.gap.cause == "start":
         return []
     departures = [Moment(state.host, state.time) for state in reports.departures.values()]
     for index, departure in enumerate(departures):

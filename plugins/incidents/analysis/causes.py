@@ -137,6 +137,8 @@ class GapReports:
     """Whether a server was silent for longer than a leaderless server would be."""
     claims: dict[str, int] = field(default_factory=dict)
     """By server, when it first said that the next leader leads."""
+    unconfirmed: dict[int, str] = field(default_factory=dict)
+    """By op, the server that a follower named as the leader during the gap, although its own log never shows a win."""
 
     def note(self, before: ServerTransition | None, state: ServerTransition) -> None:
         """Records a server's transition during the gap."""
@@ -251,6 +253,7 @@ class ClueIndex:
         if after and after.role != "starting" and gap.since - NEAR_NS <= after.time <= gap.until:
             if not rules_out_quorum([host for host, left in reports.departures.items() if left.time < after.time]):
                 reports.first, gap.since, gap.began_earlier = after, after.time, False
+                reports.old.op = after.op  # the same op as `first` means that no line shows the election
                 reports.attempts.clear()  # some attempts were made while the old leader still led
         elif after and after.time < gap.since:
             reports.leaders_next = None

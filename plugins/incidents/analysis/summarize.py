@@ -11,7 +11,8 @@ a server logs that it is the leader, or which leader it follows.
 The rules:
 
 1.  A leader is known from its own log, or else from a follower's. The leader's own log overrides a follower that names
-    no epoch. Within the clock error, a follower may name a leader before that leader wins.
+    no epoch, unless the leader has heard of its own election. Within the clock error, a follower may name a leader
+    before that leader wins.
 2.  A leader is lost when it says so, when so many servers have left it that it has no quorum, when its last known
     follower has left it, or when it has a successor.
 3.  If the leader itself logged nothing, the gap begins with the first sign of its loss in another log. The leader may
@@ -183,6 +184,8 @@ class _Group:
         if self._open is not None:
             self._open.is_blind |= self._follows_unnamed_leader(state)
             self._open.note(before, state)
+            if leader is None and (followed := self._followed_server(state)):
+                self._open.unconfirmed[state.op] = followed
         elif len(self._own) == 1 and (state.role, state.leader, state.phase) == ("FOLLOWING", None, "synchronization"):
             next(iter(self._own.values())).followers.setdefault(host, state.time)
 
@@ -261,7 +264,10 @@ class _Group:
                 reports.gap.is_partial = not is_confirmed and not self._rules_out_a_quorum(reports.gap.seen_by)
             self._signs.explain(reports)
             earliest = reports.gap.until
+        winners = {leader.host for leader in self._incident.leaders if leader.seen_by == leader.host}
         for reports in self._reports:
+            # A filter that keeps one win of a server keeps all of them.
+            reports.unconfirmed = {op: host for op, host in reports.unconfirmed.items() if host not in winners}
             reports.fall = reports.gap.cause
             self._signs.find_root_cause(reports, self._rules_out_a_quorum)
             if self._imported:
@@ -357,6 +363,16 @@ class _Group:
         named = run.host(state.leader) if run and state.leader is not None else None
         return None if named == state.host else named
 
+    def _followed_server(self, state: ServerTransition) -> str | None:
+        """Returns the server that a follower names, except in Zab, where that may be only a candidate.
+
+        It is the follower itself if that has heard of its own election, and its log lacks the line about the win.
+        """
+        run = self._timeline.run
+        if run is None or self._timeline.words.zab or state.role != "FOLLOWING" or state.leader is None:
+            return None
+        return run.host(state.leader)
+
     def _follows_unnamed_leader(self, state: ServerTransition) -> bool:
         """Returns True if the state is that of a follower that names no leader, outside of Zab."""
         return state.role == "FOLLOWING" and state.leader is None and not self._timeline.words.zab
@@ -382,7 +398,7 @@ class _Group:
             leader = self._start_leadership(state, named)  # it has won again, and did not log that it had lost
         elif own and (state.epoch is None or own.epoch in (None, state.epoch)):
             leader = own
-        elif not is_own and not names_epoch and self._has_log(named, state.time):
+        elif not is_own and not names_epoch and self._denies_leading(named, state.time):
             return None
         else:
             leader = self._known_leadership(state, named) or self._start_leadership(state, named)
@@ -398,9 +414,11 @@ class _Group:
             leader.followers.setdefault(state.host, state.time)
         return leader
 
-    def _has_log(self, host: str, time: int) -> bool:
-        """Returns True if the host's own log covers this time."""
-        return host in self._states and time < self._log_end(host) + LOG_END_NS
+    def _denies_leading(self, host: str, time: int) -> bool:
+        """Returns True if the host's own log covers this time, and the host has not just heard of its own election."""
+        if host not in self._states or self._followed_server(self._states[host]) == host:
+            return False
+        return time < self._log_end(host) + LOG_END_NS
 
     def _log_end(self, host: str) -> int:
         """Returns the time at which the host's log ends, or the latest time of the history if that is unknown."""
@@ -512,6 +530,8 @@ class _Group:
         gap.ended_earlier = state.host != leader.host and not gap.is_same_leadership
         gap.is_partial = gap.is_same_leadership and not self._rules_out_a_quorum(gap.seen_by)
         self._open.claims[state.host] = state.time
+        if own := self._states.get(leader.host):
+            self._open.unconfirmed.pop(own.op, None)  # a follower has confirmed what the leader heard of itself
         self._open = None
 
 

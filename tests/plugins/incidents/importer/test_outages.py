@@ -30,16 +30,30 @@ OUTAGES = {
     ],
     "nats-cut-off": [(39.24, 40.0, 40.06, 39.24)],
     "mongodb-grep-transition": [(18.16, 26.03, 26.03, 15.83), (74.78, 74.81, 74.81, 63.29)],
+    "consul-grep-elect": [(-5.02, 9.28, 9.3, -5.04), (24.04, 34.63, 34.81, 21.49)],
+    "consul-without-wins": [(-5.02, 9.28, 9.3, -5.04), (24.04, 34.63, 34.81, 21.49)],
+    "consul-steps-down-first": [(-2.5, 10.47, 10.52, -2.52), (39.26, 44.86, 45.0, 25.71)],
+    "consul-delayed-message": [(-12.26, -3.07, -0.57, -21.36), (-0.57, 7.54, 7.66, -0.57)],
+    "etcd-lone-candidate": [(0.79, 4.33, 4.33, 0.79)],
 }
-"""By excerpt, the times of each `Outage`, in seconds since its first line."""
+"""By excerpt (a file, or a folder with one log per server), the times of each `Outage`, in seconds since its start."""
+
+
+def import_excerpt(name: str, results: Path) -> Incident:
+    logs = [f"{log.stem}={log}" for log in sorted(EXCERPTS.glob(f"{name}/*.log"))] or [str(EXCERPTS / f"{name}.log")]
+    return import_incident(logs, name.partition("-")[0], results)[0]
 
 
 @pytest.mark.parametrize("name", OUTAGES)
 def test_the_true_outages_lie_within_the_bounds(name: str, tmp_path: Path) -> None:
-    summary, _ = import_incident([str(EXCERPTS / f"{name}.log")], name.partition("-")[0], tmp_path)
-    comparisons = list(compare(summary, 0, [Outage(*times) for times in OUTAGES[name]]))
+    comparisons = list(compare(import_excerpt(name, tmp_path), 0, [Outage(*times) for times in OUTAGES[name]]))
     assert comparisons
     assert not [comparison for comparison in comparisons if comparison.outcome in ("wrong", "missed")]
+
+
+def test_a_follower_is_believed_if_its_leader_has_heard_of_its_own_election(tmp_path: Path) -> None:
+    summary = import_excerpt("consul-grep-elect", tmp_path)
+    assert [gap.new_leader for gap in summary.gaps] == ["n1", "n3"]
 
 
 @pytest.mark.parametrize(
