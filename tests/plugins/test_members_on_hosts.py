@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -20,11 +21,19 @@ FAST = {
 }
 
 
+def has_stranded_ovsdb_server(run: Path) -> bool:
+    """Returns True if an ovsdb leader told a server that it had joined, and then lost that uncommitted entry."""
+    pattern = r"(?s)adding (\w+) [^\n]* succeeded \(already in cluster\).*truncating[^\n]*\n[^\n]*server \1 removed"
+    return any(re.search(pattern, log.read_text(errors="replace")) for log in run.glob("*/server.log"))
+
+
 def steps_of_passed_run(system: str, schedule: Path, seed: int, results: Path) -> list[tuple[str, str]]:
     """The outcome and the action of each step."""
     arguments = ["--system", system, "--hosts", "lab:3", "--seed", str(seed)]
     arguments += [word for setting in FAST[system] for word in ("--set", setting)]
     result = onethrone("run", *arguments, "--schedule", schedule, "--results", results, timeout_s=800)
+    if result.returncode == 2 and has_stranded_ovsdb_server(latest_run(results)):
+        pytest.xfail("a bug in ovsdb left a membership change pending; see docs/membership.md")
     assert_passed_unless_starved(result, results)
     ops = [op for op in read(latest_run(results)) if op.f == "reconfigure" and op.type != "invoke"]
     return [(op.type, op.value["action"]) for op in ops]
