@@ -42,6 +42,7 @@ from onethrone.checker.facts import cpu
 from onethrone.checker.history import HistoryError, Op, ordered, read
 from onethrone.checker.model.results import seconds
 from onethrone.checker.model.schema import RunOp
+from onethrone.checker.verdict import check
 from onethrone.extension import offers_to
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.report.changes.elections import elections_of
@@ -139,6 +140,9 @@ def read_rounds(folder: Path) -> RunRounds:
         return rounds_of(read(folder), folder.name)
     except msgspec.ValidationError as problem:
         raise HistoryError(folder, None, str(problem)) from None
+    except LookupError:
+        check(folder)  # if the history contradicts itself, this names the line; otherwise the bug is ours
+        raise
 
 
 def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.checker.history import Op
+from onethrone.checker.history import HistoryError, Op
 from onethrone.checker.verdict import check
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.commands import main
@@ -30,7 +30,7 @@ from onethrone.plugins.failover_times.baseline import Baseline, classify_change,
 from onethrone.plugins.failover_times.command import _new_plan
 from onethrone.plugins.failover_times.measurement import Measurement
 from onethrone.plugins.failover_times.metrics import FILE, Distribution, FailoverRow
-from onethrone.plugins.failover_times.rounds import Round, rounds_of
+from onethrone.plugins.failover_times.rounds import Round, read_rounds, rounds_of
 from onethrone.plugins.failover_times.schedules import run_of
 from tests.checker.history_builder import CONVERGENCE_S, HistoryBuilder, partition
 from tests.harness.report.membership_histories import Changing
@@ -460,3 +460,13 @@ def test_ops_of_a_history_are_read_in_the_order_in_which_things_happened() -> No
     ops: list[Op] = sorted(builder.ops, key=lambda op: op.process == "nemesis")
     ops.sort(key=lambda op: op.f in ("end", "phase"))
     assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(1045)
+
+
+def test_a_history_whose_leader_is_not_in_its_ensemble_is_unreadable(tmp_path: Path) -> None:
+    builder = killed()
+    builder.elect("n2", epoch=2, at=3.0, followers=["n1"])
+    only_round(builder)
+    history = builder.write(tmp_path / "history.jsonl")
+    history.write_text(history.read_text().replace('"n3":{"sid"', '"n4":{"sid"', 1))
+    with pytest.raises(HistoryError, match="'n3' reports"):
+        read_rounds(tmp_path)
