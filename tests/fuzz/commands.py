@@ -1,5 +1,5 @@
 # ruff: noqa: PLR0911
-"""Mutated input for every command, in one process.
+"""Mutated input for every command, without starting a process for each.
 
     python -m tests.fuzz.commands --seed 1 --count 10000 [--only check,node] [--first 0]
 
@@ -20,9 +20,9 @@ machine's labs and images.
 from __future__ import annotations
 
 import argparse
-import collections
 import contextlib
 import io
+import multiprocessing
 import re
 import resource
 import shutil
@@ -31,11 +31,16 @@ import sys
 import tempfile
 import time
 import traceback
+from collections import Counter, defaultdict
 from collections.abc import Generator, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
+from statistics import fmean
 from types import FrameType
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn
 
 from tests.fuzz import log_targets, targets, tool_targets
 from tests.fuzz.box import STARTED, Box, isolated
@@ -49,6 +54,8 @@ WALL_S = 120
 MEMORY_BYTES = 500 << 20
 ADDRESS_SPACE_BYTES = 2 << 30
 LINE_MAX, LINES_MAX = 1200, 120
+BATCH = 20_000
+"""Cases per process. Each leaves about 6 KB behind, so a single process exceeded `MEMORY_BYTES` after 67,000."""
 
 _RAW = re.compile(
     r"Traceback|object at 0x|<class |NoneType|has no attribute|unhashable|invalid literal|list index|not subscriptable|"
@@ -197,6 +204,51 @@ def _kind(target: str, problem: str) -> str:
     return f"{target}: " + re.sub("[0-9]+", "N", problem)[:80]
 
 
+@dataclass
+class Tally:
+    """What some cases came to."""
+
+    problems: Counter[str] = field(default_factory=Counter)
+    """The number of cases with each kind of problem."""
+    endings: Counter[tuple[str, int | None]] = field(default_factory=Counter)
+    """The number of cases by target and exit code."""
+    cpu_s: defaultdict[str, list[float]] = field(default_factory=partial(defaultdict, list))
+    """The processor time of each case, by target."""
+
+    def add(self, other: Tally) -> None:
+        self.problems += other.problems
+        self.endings += other.endings
+        for target, times_s in other.cpu_s.items():
+            self.cpu_s[target] += times_s
+
+
+def run_batch(options: argparse.Namespace, numbers: range) -> Tally:
+    """Runs these cases, and prints the first two of each kind of problem."""
+    keep = options.keep and options.keep.resolve()  # each case changes the working directory
+    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
+    tally = Tally()
+    folder = Path(tempfile.mkdtemp(prefix="fuzz-", dir="/dev/shm"))  # on a disk, rmdir took an eighth of the time
+    try:
+        results = cases(options.seed, numbers, options.only.split(","), folder)
+        with contextlib.closing(results):  # or its server is shut down when its thread is gone, which never ends
+            for number, case in results:
+                tally.endings[case.target, case.code] += 1
+                tally.cpu_s[case.target].append(case.cpu_s)
+                if options.count == 1:
+                    print(case)
+                if problem := case.problem():
+                    kind = _kind(case.target, problem)
+                    tally.problems[kind] += 1
+                    if tally.problems[kind] <= 2:
+                        print(f"#{number} {case.target} {' '.join(case.argv)[:300]!r}\n    {problem}", flush=True)
+                    if keep and tally.problems[kind] == 1:
+                        shutil.copytree(folder / "box", keep / str(number), symlinks=True, dirs_exist_ok=True)
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+    print(f"finished cases {numbers[0]} to {numbers[-1]}", flush=True)
+    return tally
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seed", type=int, default=1)
@@ -205,42 +257,18 @@ def main() -> int:
     parser.add_argument("--only", default=",".join(name for name in TARGETS if name != "ssh_config" or isolated()))
     parser.add_argument("--keep", type=Path, help="keep the box of the first case of each kind of problem here")
     options = parser.parse_args()
-    keep = options.keep and options.keep.resolve()  # each case changes the working directory
-    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
-    seen: collections.Counter[str] = collections.Counter()
-    count: collections.Counter[tuple[str, Any]] = collections.Counter()
-    spent: collections.Counter[str] = collections.Counter()
-    slowest: dict[str, float] = {}
-    folder = Path(tempfile.mkdtemp(prefix="fuzz-", dir="/dev/shm"))  # on a disk, rmdir took an eighth of the time
-    try:
-        results = cases(
-            options.seed, range(options.first, options.first + options.count), options.only.split(","), folder
-        )
-        with contextlib.closing(results):  # or its server is shut down when its thread is gone, which never ends
-            for number, case in results:
-                count[case.target, case.code] += 1
-                spent[case.target] += int(case.cpu_s * 1e6)
-                slowest[case.target] = max(slowest.get(case.target, 0), case.cpu_s)
-                if options.count == 1:
-                    print(case)
-                if problem := case.problem():
-                    kind = _kind(case.target, problem)
-                    seen[kind] += 1
-                    if seen[kind] <= 2:
-                        print(f"#{number} {case.target} {' '.join(case.argv)[:300]!r}\n    {problem}", flush=True)
-                        if keep and seen[kind] == 1:
-                            shutil.copytree(folder / "box", keep / str(number), symlinks=True, dirs_exist_ok=True)
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
-    for target in sorted({target for target, _ in count}):
-        codes = {code: n for (name, code), n in count.items() if name == target}
-        total = sum(codes.values())
+    numbers, tally = range(options.first, options.first + options.count), Tally()
+    for start in range(0, len(numbers), BATCH):
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as fresh_process:
+            tally.add(fresh_process.submit(run_batch, options, numbers[start : start + BATCH]).result())
+    for target, times_s in sorted(tally.cpu_s.items()):
+        codes = {code: n for (name, code), n in tally.endings.items() if name == target}
         print(
-            f"{target:12} {total:7}  {codes}  mean {spent[target] / total / 1e3:.1f} ms, slowest {slowest[target]:.2f} s"
+            f"{target:12} {len(times_s):7}  {codes}  mean {fmean(times_s) * 1e3:.1f} ms, slowest {max(times_s):.2f} s"
         )
-    for kind, n in seen.most_common():
+    for kind, n in tally.problems.most_common():
         print(f"{n:6} x {kind}")
-    return 1 if seen else 0
+    return 1 if tally.problems else 0
 
 
 if __name__ == "__main__":
