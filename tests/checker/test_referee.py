@@ -17,7 +17,15 @@ from tests.support.cases import marking
 HERE = Path(__file__).parent
 STORED = sorted([*HERE.glob("disagreements/*.jsonl"), *HERE.parent.glob("histories/*.jsonl")])
 WELL_FORMED = [path for path in STORED if not path.stem.startswith("malformed")]
-OF_PLUGINS = ("bad-ineligible", "explained-overlap", "higher-token", "lease-", "truncated-lease", "work-reports")
+OF_PLUGINS = (
+    "bad-ineligible",
+    "explained-overlap",
+    "higher-token",
+    "lease-",
+    "truncated-lease",
+    "unproven-stuck-leader",
+    "work-reports",
+)
 """How the names of the stored histories start that only a plug-in can check."""
 SEEDS = {"servers": 70, "members": 15, "leases": 50, "recoveries": 40, "primaries": 60}
 PLANTED = {
