@@ -146,7 +146,8 @@ def _located(path: Path | str, problems: Sequence[Problem]) -> list[Message]:
     """Returns a message for each distinct problem, starting with its file and line, and sorted by line."""
     text = _text(path) if isinstance(path, Path) else ""
     problems = [_as_written(problem, path) for problem in problems]
-    lines = {problem: line_of(text, problem.key_path) for problem in problems}
+    by_key = _lines_by_key(text)  # only once, because a long file can have a problem on every line
+    lines = {problem: _nearest_line(by_key, problem.key_path) for problem in problems}
     order = sorted(lines, key=lambda problem: lines[problem] or len(text))
     return [Message(_location(path, lines[problem]), problem.text) for problem in order]
 
@@ -482,6 +483,10 @@ def line_of(text: str, key_path: KeyPath) -> int | None:
     >>> line_of('seed = 1\\ntime.limit_s = -3\\n', ("time",))
     2
     """
+    return _nearest_line(_lines_by_key(text), key_path)
+
+
+def _lines_by_key(text: str) -> dict[KeyPath, int]:
     lines: dict[KeyPath, int] = {}
     for path, line in _key_lines(text):
         lines.setdefault(path, line)
@@ -490,6 +495,10 @@ def line_of(text: str, key_path: KeyPath) -> int | None:
             lines.setdefault(path[:length], line)
     for path, line in list(lines.items()):  # `upgrade` has changed a key with "term"
         lines.setdefault(tuple(map(synonyms.canonical, path)), line)
+    return lines
+
+
+def _nearest_line(lines: dict[KeyPath, int], key_path: KeyPath) -> int | None:
     while key_path:
         if key_path in lines:
             return lines[key_path]
