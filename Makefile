@@ -34,7 +34,7 @@ QUICK_SNAPSHOTS := tests/snapshots/test_commands.py tests/snapshots/test_histori
 
 test: $(TOOLS) host-packages ## Run lint, type checks, unit tests and end-to-end tests; needs no more packages than `make run`
 	@$(MAKE) --jobs=4 --keep-going check pytest-lab pytest-core pytest-others pytest-snapshots \
-		MYPY_ARGS='-p onethrone' FEWER_TESTERS='-n 0' SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+		MYPY_ARGS='-p onethrone' FEWER_TESTERS='-n 0' CORE_NICE=2 SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy on the tests
 	@$(MAKE) --jobs=3 --output-sync image pytest-snapshots check docs
@@ -143,8 +143,11 @@ pytest:
 pytest-lab: $(BYTECODE)
 	$(PYTEST_CORE) $(ON_LAB); status=$$?; $(PYTEST_OTHERS) $(ON_LAB) $(FEWER_TESTERS) && exit $$status
 
+# In the first tier this part is the longest, so there it yields less.
+CORE_NICE = 6
+
 pytest-core: $(BYTECODE)
-	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
+	nice -n $(CORE_NICE) $(PYTEST_CORE) $(NOT_ON_LAB)
 
 pytest-others: $(BYTECODE)
 	nice -n 6 $(PYTEST_OTHERS) $(NOT_ON_LAB)

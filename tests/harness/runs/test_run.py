@@ -33,7 +33,7 @@ from tests.support.lab_runs import (
 )
 from tests.support.processes import ONETHRONE, wait_for_exit
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
@@ -124,7 +124,6 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
         yield created
 
 
-@pytest.mark.slow
 def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_checks_what_it_saw(
     lab: Lab, tmp_path: Path
 ) -> None:
@@ -162,7 +161,6 @@ class Interrupts(onethrone.Client):
 """
 
 
-@pytest.mark.slow
 def test_a_run_that_is_interrupted_during_its_final_reads_closes_its_history_and_keeps_the_logs(tmp_path: Path) -> None:
     (tmp_path / "client.py").write_text(INTERRUPTING_CLIENT)
     (tmp_path / "faults.toml").write_text('[[fault]]\ntype = "pause"\ntargets = "follower"\nfor = "0.1s"\n')
@@ -177,7 +175,6 @@ def test_a_run_that_is_interrupted_during_its_final_reads_closes_its_history_and
     assert (folder / "n1" / "server.log").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("moment", ["it has a folder", "it connects"])
 def test_a_run_that_is_interrupted_before_its_history_began_leaves_no_folder(tmp_path: Path, moment: str) -> None:
     """Its hosts never answer, so that no history begins however late the signal comes."""
@@ -197,7 +194,6 @@ def test_a_run_that_is_interrupted_before_its_history_began_leaves_no_folder(tmp
     assert not results.exists()
 
 
-@pytest.mark.slow
 def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: Path) -> None:
     (tmp_path / "bad.json").write_text("{")
     (tmp_path / "config").write_text("Host n1 n2 n3\n")
@@ -214,7 +210,6 @@ def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: P
 
 
 @pytest.mark.long_journey
-@pytest.mark.slow
 def test_no_thread_descriptor_or_process_is_added_per_fault(lab: Lab, tmp_path: Path) -> None:
     """Counted from outside while a run goes on: after its first faults, and after many more."""
     many = [
