@@ -291,7 +291,8 @@ def test_the_build_of_an_image_cleans_up_when_it_is_interrupted(
     """In a session of its own it does not hear the terminal's Ctrl-C."""
     # `timeout` passes no signal on until it is back from its fork.
     forked = "until grep -q '^State:.S' /proc/$PPID/status; do sleep 0.02; done"
-    script = f"sleep 600 & trap 'kill $!; echo > {tmp_path}/cleaned; exit' TERM; {forked}; echo > {tmp_path}/begun; wait"
+    trap = f"trap 'kill $!; echo > {tmp_path}/cleaned; exit' TERM"
+    script = f"sleep 600 & {trap}; {forked}; echo > {tmp_path}/begun; wait"
     waiting, wait = threading.Event(), subprocess.Popen.wait
 
     def waits(process: subprocess.Popen[bytes], timeout: float | None = None) -> int:
