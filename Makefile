@@ -32,19 +32,21 @@ ON_REQUEST := attach or benchmark or catalog or compose or faults or incidents o
 # The second tier runs all snapshot tests in one process, which also finds snapshots that no test uses.
 QUICK_SNAPSHOTS := tests/snapshots/test_commands.py tests/snapshots/test_histories.py::test_basic
 
-test: $(TOOLS) host-packages ## Run lint, type checks, unit tests and end-to-end tests; needs no more packages than `make run`
-	@$(MAKE) --jobs=4 --keep-going check pytest-lab pytest-core pytest-others pytest-snapshots \
-		MYPY_ARGS='-p onethrone' FEWER_TESTERS='-n 0' CORE_NICE=2 SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+test: $(TOOLS) host-packages ## Run lint, unit tests and end-to-end tests; needs no more packages than `make run`
+	@$(MAKE) --jobs=4 --keep-going lint pytest-lab pytest-core pytest-others pytest-snapshots \
+		FEWER_TESTERS='-n 0' SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
-test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy on the tests
+test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy
 	@$(MAKE) --jobs=3 --output-sync image pytest-snapshots check docs
 	@$(MAKE) pytest MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
 
-check: $(TOOLS) ## Check style, types and import rules
+check: lint ## Check style, types and import rules
+	$(BIN)/mypy
+
+lint: $(TOOLS)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/mypy $(MYPY_ARGS)
 
 docs: $(TOOLS) ## Build the documentation site into build/site
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
@@ -131,10 +133,10 @@ TESTERS ?= 3
 # xdist would leave the files with the fewest tests to the end, and many of those take the longest.
 PARALLEL = --dist loadfile --no-loadscope-reorder --durations=10
 ON_LAB = $(PARALLEL) -n $(TESTERS) -m 'lab and ($(MARKERS))'
-# The first tier sets FEWER_TESTERS.  Its tests hardly wait, so more processes would only collect the same tests again.
-NOT_ON_LAB = $(PARALLEL) -n $$((($(TESTERS) + 1) / 2)) $(FEWER_TESTERS) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
+NOT_ON_LAB = $(PARALLEL) -n $$((($(TESTERS) + 1) / 2)) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
 # Each half has two parts, and each test is in one of them: the core's tests run only without the plug-ins' folders.
 PYTEST_CORE = tools/without-plugins $(PYTEST_ARGS)
+# The first tier runs this part with FEWER_TESTERS: more processes would cost more in collecting tests than they save.
 PYTEST_OTHERS = $(PYTEST) --part=others
 
 pytest:
@@ -143,14 +145,11 @@ pytest:
 pytest-lab: $(BYTECODE)
 	$(PYTEST_CORE) $(ON_LAB); status=$$?; $(PYTEST_OTHERS) $(ON_LAB) $(FEWER_TESTERS) && exit $$status
 
-# In the first tier this part is the longest, so there it yields less.
-CORE_NICE = 6
-
 pytest-core: $(BYTECODE)
-	nice -n $(CORE_NICE) $(PYTEST_CORE) $(NOT_ON_LAB)
+	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
 
 pytest-others: $(BYTECODE)
-	nice -n 6 $(PYTEST_OTHERS) $(NOT_ON_LAB)
+	nice -n 6 $(PYTEST_OTHERS) $(NOT_ON_LAB) $(FEWER_TESTERS)
 
 # In a process of their own, because other tests leave state behind that changes the output, such as click's cached --help.
 pytest-snapshots: $(BYTECODE)
