@@ -34,7 +34,7 @@ QUICK_SNAPSHOTS := tests/snapshots/test_commands.py tests/snapshots/test_histori
 
 test: $(TOOLS) host-packages ## Run lint, unit tests and end-to-end tests; needs no more packages than `make run`
 	@$(MAKE) --jobs=4 --keep-going lint pytest-lab pytest-core pytest-others pytest-snapshots \
-		FEWER_TESTERS='-n 0' SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+		FEWER_TESTERS='-n 0' OTHERS_NICE=3 SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy
 	@$(MAKE) --jobs=3 --output-sync image pytest-snapshots check docs
@@ -148,8 +148,11 @@ pytest-lab: $(BYTECODE)
 pytest-core: $(BYTECODE)
 	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
 
+# Three steps less double a process's share of the processor, so that one process keeps up with the core's two.
+OTHERS_NICE = 6
+
 pytest-others: $(BYTECODE)
-	nice -n 6 $(PYTEST_OTHERS) $(NOT_ON_LAB) $(FEWER_TESTERS)
+	nice -n $(OTHERS_NICE) $(PYTEST_OTHERS) $(NOT_ON_LAB) $(FEWER_TESTERS)
 
 # In a process of their own, because other tests leave state behind that changes the output, such as click's cached --help.
 pytest-snapshots: $(BYTECODE)
