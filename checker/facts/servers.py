@@ -66,7 +66,7 @@ class _Moment(NamedTuple):
         return self.earliest == self.time == self.latest
 
 
-class ServerAbsence(NamedTuple):
+class AbsentPeriod(NamedTuple):
     """One period in which a server was stopped or booting, in ns. Unlike the fact `absent`, it never merges with the
     next one, whatever the clock errors.
     """
@@ -137,7 +137,7 @@ def _moments(ops: Sequence[Op]) -> list[_Moment]:
 
 
 @derived
-def absences(table: Table, host: str) -> list[ServerAbsence]:
+def absences(table: Table, host: str) -> list[AbsentPeriod]:
     """Returns each period from an exit or a restart of a server until its next state, in order."""
     absent, stopped = Fact("absent", host), Fact("stopped", host)
     found, timeline = [], _timeline(table, host)
@@ -152,7 +152,7 @@ def absences(table: Table, host: str) -> list[ServerAbsence]:
         began = timeline[exits[0] if is_first_boot else positions[0]][1]
         restarted = timeline[exits[-1] + 1][1] if exits else began
         until = max(timeline[positions[-1] + 1][1].latest, began.earliest + 1)
-        found.append(ServerAbsence(began.earliest, until, restarted.time, bool(exits), is_first_boot))
+        found.append(AbsentPeriod(began.earliest, until, restarted.time, bool(exits), is_first_boot))
     return found
 
 
