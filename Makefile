@@ -148,7 +148,7 @@ pytest-lab: $(BYTECODE)
 pytest-core: $(BYTECODE)
 	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
 
-# Three steps less double a process's share of the processor, so that one process keeps up with the core's two.
+# The first tier lowers this to 3, which doubles the CPU share of its one process.  The core's tests have two.
 OTHERS_NICE = 6
 
 pytest-others: $(BYTECODE)

@@ -206,7 +206,7 @@ def _kind(target: str, problem: str) -> str:
 
 @dataclass
 class Tally:
-    """What some cases came to."""
+    """The problems, exit codes and CPU times of a set of cases."""
 
     problems: Counter[str] = field(default_factory=Counter)
     """The number of cases with each kind of problem."""
