@@ -43,6 +43,8 @@ DOTS_MAX = 1000
 """Maximum number of dots in a line: the time to parse a dotted key grows with the square of its parts."""
 SHOWN_MAX = 40
 """Maximum number of characters of a wrong value that an error repeats."""
+_HUGE = 10**100
+"""Larger numbers are refused while reading. They could overflow float arithmetic before their range is checked."""
 
 
 class Problem(NamedTuple):
@@ -306,7 +308,9 @@ def _convert(key: str, value: Any, hint: Any) -> Any:
         seconds = durations.seconds(value)
         if seconds is None:
             raise ValueError(f"must be a number of seconds or a duration such as {durations.EXAMPLES}, not {value!r}")
-        return seconds
+        return _convert(key, seconds, float)
+    if isinstance(value, float) and not abs(value) < _HUGE:  # also true for NaN
+        raise ValueError(f"must be a finite number of at most 100 digits, not {value:g}")
     if _is_huge(value):
         raise ValueError("a number of over 100 digits is out of range")
     try:
@@ -316,13 +320,13 @@ def _convert(key: str, value: Any, hint: Any) -> Any:
 
 
 def _is_huge(value: Any) -> bool:
-    """Returns True if the value contains an integer of over 100 digits, which could overflow float arithmetic."""
+    """Returns True if the value contains an integer of over 100 digits."""
     pending = [value]  # a file can nest values more deeply than Python can recurse
     while pending:
         item = pending.pop()
         if isinstance(item, dict | list):
             pending.extend(item.values() if isinstance(item, dict) else item)
-        elif isinstance(item, int) and abs(item) >= 10**100:
+        elif isinstance(item, int) and abs(item) >= _HUGE:
             return True
     return False
 

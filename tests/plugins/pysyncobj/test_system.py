@@ -17,6 +17,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
+from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.systems.reports import (
     GrantedEpoch,
@@ -129,6 +130,14 @@ def test_releases_are_listed_from_the_oldest() -> None:
 def test_settings_with_which_no_server_would_start_are_refused(settings: PySyncObjSettings, message: str) -> None:
     plan = Plan(system="pysyncobj", system_settings=settings, hosts=HostsPlan(make="lab:3"))
     assert any(message in str(problem) for problem in checks.problems(plan))
+
+
+@pytest.mark.parametrize("value", ["1e308", "nan", f"'{400 * '9'}s'"], ids=["huge", "nan", "huge duration"])
+def test_a_timeout_that_would_overflow_the_deadlines_is_refused(tmp_path: Path, value: str) -> None:
+    file = tmp_path / "plan.toml"
+    file.write_text(f"[hosts]\nmake = 'lab:3'\n[system.pysyncobj]\nraft_max_timeout_s = {value}")
+    with pytest.raises(UsageError, match="raft_max_timeout_s: must be a finite number"):
+        checks.check(load(file), file)
 
 
 def test_a_version_that_is_none_is_refused() -> None:
