@@ -10,11 +10,12 @@ import textwrap
 from collections.abc import Iterator
 from typing import get_args
 
+from onethrone.checker.facts import services
 from onethrone.checker.facts.fact import Proof, Uncertainty
 from onethrone.checker.facts.intervals import FOREVER
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
-from onethrone.checker.model.results import Reason
+from onethrone.checker.model.results import Reason, seconds
 from onethrone.checker.text.plural import plural
 
 ALL_PROOFS: tuple[Proof, ...] = get_args(Proof)
@@ -44,6 +45,7 @@ def defects(table: Table) -> list[Uncertainty]:
             f"some ops are out of order according to their host's clock: {[op.index for op in late[:10]]}",
         )
         found.append(Uncertainty(reason, ("order", "absence", "wait"), hosts=frozenset(str(op.process) for op in late)))
+    found += [_full_disk(table, op) for op in table.ops("out-of-space")]
     if table.end is None:
         return found
     for host, why in table.end.impaired.items():
@@ -82,6 +84,17 @@ def uncertainties(table: Table) -> Iterator[Uncertainty]:
         yield Uncertainty(
             Reason("uncertain", f"{host} had not reported its state yet", (host,)), ("wait",), until=until
         )
+
+
+def _full_disk(table: Table, op: Op) -> Uncertainty:
+    """Returns the uncertainty that an `out-of-space` op causes for its host, and for the hosts that use that host.
+
+    It lasts even if space is freed, because log lines may be lost and files half written.
+    """
+    host, free_mb = op.value.host, op.value.free_bytes >> 20
+    message = f"{host} was running out of disk space at {seconds(op.time)} s ({free_mb} MB left); free up space there"
+    reason, since = Reason("out-of-space", message, (host,)), _affects_from(table, op)
+    return Uncertainty(reason, ("absence", "exit", "wait"), since, hosts=services.users(table, host))
 
 
 def _affects_from(table: Table, invoke: Op) -> int:

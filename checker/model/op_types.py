@@ -24,6 +24,7 @@ from onethrone.checker.model.schema import (
     HealthOp,
     InvalidValue,
     Members,
+    OutOfSpace,
     Phase,
     Reconfigure,
     Recovered,
@@ -49,6 +50,7 @@ CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {
     "connected": ConnectedOp,
     "health": HealthOp,
     "cpu-use": CpuUse,
+    "out-of-space": OutOfSpace,
     "reconfigure": Reconfigure,
     "end": End,
 }

@@ -767,6 +767,13 @@ class Recovered(msgspec.Struct):
     longest_ns: Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX * 10**9)] | None = None
 
 
+class OutOfSpace(msgspec.Struct):
+    """The value of `out-of-space`: a host's disk has really filled up, and not because of a fault."""
+
+    host: str
+    free_bytes: Count
+
+
 class CpuWait(msgspec.Struct, frozen=True, gc=False):
     """The value of `cpu-wait`: how the server spent the last `span_ns`, if it was busy or had to wait for a CPU."""
 

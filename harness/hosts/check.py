@@ -28,8 +28,6 @@ from onethrone.nemesis.injector import capabilities as probe
 
 PYTHON_MIN = (3, 9)
 DISK_FREE_MIN_BYTES = 1 << 30
-DISK_NEEDED_BYTES = 64 << 20
-"""A host with less free disk space is unusable. In a lab, a server writes 17 MB an hour at 10 requests a second."""
 CLOCK_OFFSET_MAX_NS = 1_000_000_000
 
 _PROBE = Path(probe.__file__)
@@ -225,7 +223,7 @@ def _read_probe(
         remedy = "The file system is read-only, or the directory belongs to another user."
         add("unusable", f"{directory} is not writable", remedy)
     elif free < DISK_FREE_MIN_BYTES:
-        level = "unusable" if free < DISK_NEEDED_BYTES else "lacking"
+        level = "unusable" if free < probe.DISK_NEEDED_BYTES else "lacking"
         add(level, f"only {free / 1e6:.0f} MB of disk space is free in {directory}", "Free up at least 1 GB there.")
     else:
         add("fine", f"{free / 1e9:.1f} GB of disk space is free")

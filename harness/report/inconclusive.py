@@ -49,6 +49,7 @@ EXPLANATIONS = {
         "One of Onethrone's own processes failed on a host.",
         "This is not a problem in your system. Please report it, and attach controller.log from the run's folder.",
     ),
+    "out-of-space": ("A host's disk was full or nearly full.", "Free up space on that host, then repeat the run."),
     "hindered": (
         "A server was unreachable, or its output could not be parsed.",
         "Check the network and the system's log patterns.",

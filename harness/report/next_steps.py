@@ -117,13 +117,23 @@ def next_steps(path: Path, verdict: Verdict, timeline: Timeline, failure: Path |
         steps = [NextStep("Fix whatever stopped the run, then repeat it", again)]
     elif simulated:
         steps = [repeat]
-    elif any(reason.code == "spinning" for reason in verdict.inconclusive):
-        steps = [NextStep("Look for a busy loop, or repeat the run with a core for each server", again)]
-    elif not verdict.unconfirmed and {reason.code for reason in verdict.inconclusive} & _STARVED:
-        steps = [NextStep("Repeat the run on a less busy machine", again)]
+    elif advice := _advice_about_hosts(verdict):
+        steps = [NextStep(advice, again)]
     else:
         steps = [*_variations(folder, verdict), repeat]
     return steps
+
+
+def _advice_about_hosts(verdict: Verdict) -> str | None:
+    """Returns what to do if a run is inconclusive because its hosts lacked disk space or CPU time, or else None."""
+    codes = {reason.code for reason in verdict.inconclusive}
+    if "out-of-space" in codes:
+        return "Free up disk space on the hosts, then repeat the run"
+    if "spinning" in codes:
+        return "Look for a busy loop, or repeat the run with a core for each server"
+    if not verdict.unconfirmed and codes & _STARVED:
+        return "Repeat the run on a less busy machine"
+    return None
 
 
 def _is_unfinished(verdict: Verdict) -> bool:

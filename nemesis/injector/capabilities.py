@@ -24,6 +24,12 @@ import sys
 from collections.abc import Generator
 from typing import Any
 
+DISK_NEEDED_BYTES = 64 << 20
+"""A disk with less free space counts as full: a run cannot start on it, and cannot pass if it gets that full.
+
+Writes can fail before the last byte is used, because etcd, for example, allocates 64 MB at once. In a lab, the built-in
+server writes 17 MB an hour at 10 requests a second.
+"""
 DEADLINE_S = 10.0
 """Maximum seconds that one command may take."""
 TABLE = "onethrone_probe"

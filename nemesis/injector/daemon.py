@@ -32,6 +32,7 @@ import traceback
 from typing import Any, Callable
 
 from onethrone.nemesis.injector import PROTOCOL, cpu_wait
+from onethrone.nemesis.injector.capabilities import DISK_NEEDED_BYTES
 from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.file_streams import READ_PERIOD_S, FileStream
@@ -125,6 +126,8 @@ class Daemon:
             end.setblocking(False)
         self.starvation = StarvationMonitor(on_event=self._wake_up)
         self._cpu_wait = cpu_wait.CpuWaitMeter()
+        self._had_space_at: int | None = time.monotonic_ns()
+        """When the disk was last seen to have space. None once it has been reported as full."""
 
     # ---- the loop --------------------------------------------------------------------------------------------------
 
@@ -243,10 +246,30 @@ class Daemon:
         if report is not None:
             self.notify("cpu-wait", **report)
 
+    def _watch_disk_space(self) -> None:
+        """Sends `out-of-space`, once, if the disk with the run's folder is full. It is dated back to the last check.
+
+        The `disk-full` fault never causes this event, because it fills a file system of its own.
+        """
+        if self._had_space_at is None:
+            return
+        now = time.monotonic_ns()
+        try:
+            disk = os.statvfs(self.folder)
+        except OSError:  # the loop must go on even if somebody has removed the folder
+            return
+        free_bytes = disk.f_bavail * disk.f_frsize
+        if free_bytes < DISK_NEEDED_BYTES:
+            self.notify("out-of-space", free_bytes=free_bytes, host_time=self._had_space_at)
+            self._had_space_at = None
+        else:
+            self._had_space_at = now
+
     def _restart_servers(self) -> None:
-        """Looks periodically for exited servers and children, checks health and log sizes, and does due restarts."""
+        """Looks periodically for exits, checks health, log sizes and disk space, and does due restarts."""
         is_idle = bool(self.host.servers) and all(server.is_idle for server in self.host.servers.values())
         self._next_period(IDLE_PERIOD_S if is_idle else RESTART_PERIOD_S, self._restart_servers)
+        self._watch_disk_space()
         self.host.reap()  # no signal announces the end of a process that has lost its guardian
         for server in self.host.servers.values():
             server.check_health()
@@ -559,6 +582,7 @@ class Daemon:
         """Sends the controller an event, and keeps it for resending after a reconnect."""
         if event == "stopped":  # send its last lines first, or they would be attributed to the next process
             self._read_tails_once()
+            self._watch_disk_space()  # a full disk must be known before the exit, or the run would stop for a crash
         fields.setdefault("host_time", time.monotonic_ns())
         self.events.append({"event": event, "seq": self.event_seq, **fields})
         self.event_seq += 1

@@ -329,12 +329,15 @@ class Intake:
             self.fail(host, _EVENT_ERRORS[name].format(**event))
         if name in ("unsupported", "wait-escaped"):
             self._note_instrument(host, event)
-            return
-        if name == "cpu-wait":
+        elif name == "cpu-wait":
             self._record_cpu_wait(host, event)
-            return
-        if host not in self._servers or name == "health":
-            return  # `startup` and `health_log` handle services and health checks
+        elif name == "out-of-space":
+            self._record_full_disk(host, event)
+        elif host in self._servers and name != "health":  # `startup` and `health_log` handle services and health checks
+            self._on_server_event(host, name, event)
+
+    def _on_server_event(self, host: str, name: str, event: dict[str, Any]) -> None:
+        """Handles an event that matters only if the host runs a server."""
         if name == STALLED:
             self._record_stall(host, event["since"], event["until"], event["lost_ns"])
         elif name == "lost":
@@ -397,12 +400,23 @@ class Intake:
         """Records how long a server or service waited for a CPU. Services count because servers may need them."""
         if host not in self._run.ensemble and host not in self._run.services:
             return
-        try:
-            controller_ns, error_ns = self._injectors[host].clock.to_controller_time(event["host_time"])
-        except TimeUnknown:
-            controller_ns, error_ns = time.monotonic_ns(), 0
+        controller_ns, error_ns = self._event_time(host, event)
         value = {name: event[name] for name in ("span_ns", "ran_ns", "waited_ns")}
         self._monitor.report(host, "cpu-wait", value, controller_ns=controller_ns, error_ns=error_ns)
+
+    def _record_full_disk(self, host: str, event: dict[str, Any]) -> None:
+        """Records that the disk of a server's or service's host is full, at the earliest time that it may have been."""
+        controller_ns, error_ns = self._event_time(host, event)
+        value = {"host": host, "free_bytes": event["free_bytes"]}
+        self._monitor.report("controller", "out-of-space", value, controller_ns=controller_ns - error_ns)
+        self._monitor.announce(f"{host} is running out of disk space, so this run cannot pass")
+
+    def _event_time(self, host: str, event: dict[str, Any]) -> tuple[int, int]:
+        """Returns the controller time of an injector's event and its maximum error, or else the time of its arrival."""
+        try:
+            return self._injectors[host].clock.to_controller_time(event["host_time"])
+        except TimeUnknown:
+            return time.monotonic_ns(), 0
 
     def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
         """Records that the whole host stood still for `lost_ns` between the controller times `since` and `until`."""

@@ -71,6 +71,10 @@ class Case:
         """The hosts whose silence proves nothing."""
         self._find_ends()
 
+    def disk_full_since(self, *hosts: str) -> float:
+        """When the first of these hosts ran out of disk space."""
+        return min((op["time"] for op in self.those("out-of-space") if op["value"]["host"] in hosts), default=inf)
+
     def _find_ends(self) -> None:
         """Deadlines run from `first` to `horizon`."""
         ran = next((op["time"] for op in self.those("started", "state") if op["process"] in self.voters), inf)

@@ -24,7 +24,8 @@ def no_crash(case: Case) -> Iterator[Answer]:
                 answer = next(_rows(case, op, reports[:n], reports[n + 1 :]))
                 repeated = any(other["f"] == "stopped" for other in reports[max(0, n - 1) : n] + reports[n + 1 : n + 2])
                 answer = OPEN if repeated and answer != HELD else answer
-                yield with_uncertainty(answer) if case.lines_missing else answer
+                is_unreliable = case.lines_missing or case.disk_full_since(host) <= latest(op)
+                yield with_uncertainty(answer) if is_unreliable else answer
     if case.those("child-exited"):
         yield OPEN
 

@@ -155,4 +155,4 @@ def _earned(case: Case) -> Answer:
     """The referee knows only some of the ways in which a run can test too little."""
     incomplete = case.is_truncated or case.silent or case.end.get("complete") is False or case.end.get("hindered")
     tested = case.those("reconfigure") or any(f.verified and (f.effects or not f.had_no_effect) for f in faults(case))
-    return UNCERTAIN if incomplete or not tested else NOT_VIOLATED
+    return UNCERTAIN if incomplete or case.those("out-of-space") or not tested else NOT_VIOLATED

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from itertools import groupby
+from math import inf
 from typing import NamedTuple
 
 from tests.checker.referee import cpu
@@ -66,8 +67,11 @@ def grown(case: Case, wait: Wait, deadline: float, *, is_best_case: bool = True)
 
 def is_unobserved(case: Case, *hosts: str) -> bool:
     """Whether the history is too unreliable to prove that these hosts missed a deadline."""
-    contenders = {*hosts, *case.hosts("candidate")}.union(*(members.voters for _, members in changes(case).timeline))
-    return not contenders.isdisjoint([*case.silent, *case.end.get("hindered", ())])
+    return not _contenders(case, hosts).isdisjoint([*case.silent, *case.end.get("hindered", ())])
+
+
+def _contenders(case: Case, hosts: Iterable[str]) -> set[str]:
+    return {*hosts, *case.hosts("candidate")}.union(*(members.voters for _, members in changes(case).timeline))
 
 
 def becomes_unreliable(case: Case) -> bool:
@@ -84,8 +88,8 @@ def late_in_best_case(
         hosts = wait[0].hosts
         if length(wait) <= deadline or is_unobserved(case, *hosts):
             continue
-        stalls = cpu.stalls(case, hosts | wait[0].expected)
-        split = (t._replace(duty=not (within(t.moment, stalls) or unheard & t.moment.may)) for t in wait)
+        splits = [*cpu.stalls(case, hosts | wait[0].expected), (case.disk_full_since(*_contenders(case, hosts)), inf)]
+        split = (t._replace(duty=not (within(t.moment, splits) or unheard & t.moment.may)) for t in wait)
         for piece in waits(case, split):
             counted = [tick for tick in piece if tick.runs and not within(tick.moment, failed_steps)]
             lost = cpu.lost_time(case, hosts, [tick.moment for tick in counted])

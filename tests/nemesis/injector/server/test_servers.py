@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.nemesis.injector.capabilities import DISK_NEEDED_BYTES
 from onethrone.nemesis.injector.server.process_tree import HELPER_MARK
 from tests.support.injectors import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
@@ -259,6 +260,7 @@ def test_a_server_whose_disk_is_full_ends_by_itself_and_is_started_again_when_th
     assert one.ask("n1", "fill", fault="f1") == {"free_bytes": 0}
     assert stopped(one, pid)["code"] == 1
     assert "No space left on device" in one.sh("n1", f"cat {DIRECTORY}/err")
+    assert not one.seen.named("n1", "out-of-space")
     assert abs(int(one.sh("n1", "df --output=avail /var/lib | tail -1")) - int(host_free)) < 1 << 20, "in KiB"
     verified = one.ask("n1", "undo", fault="f1")
     assert verified["free_bytes"] > 0
@@ -273,6 +275,22 @@ def test_a_server_that_exits_just_after_its_disk_was_full_is_started_again_and_a
     one.ask("n1", "undo", fault="f1")
     one.sh("n1", f"mkdir {damage}")
     wait_for(lambda: len(one.sh("n1", f"ls {damage}").split()) >= 3, "it has exited three times")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("afterwards", "expected"), [("sys.exit(1)", ["out-of-space", "stopped"]), ("time.sleep(600)", ["out-of-space"])]
+)
+def test_a_disk_that_really_fills_up_is_reported_once_and_before_the_exit(afterwards: str, expected: list[str]) -> None:
+    with ensemble(1) as host:
+        host.sh("n1", f"mount -t tmpfs -o size={DISK_NEEDED_BYTES + (1 << 20)} none {DIRECTORY}")
+        filling = f"open('{DIRECTORY}/filling', 'wb', 0).write(bytes(2 << 20))"
+        host.start("n1", f"import sys, time\n{filling}\n{afterwards}", restart="no")
+        wait_for(lambda: host.seen.named("n1", expected[-1]), "it is reported")
+        host.sh("n1", f"umount -l {DIRECTORY}")
+        events = [event for event in host.seen.events["n1"] if event["event"] in ("out-of-space", "stopped")]
+        assert [event["event"] for event in events] == expected
+        assert events[0]["free_bytes"] < DISK_NEEDED_BYTES
 
 
 def test_the_hosts_own_disk_is_never_filled() -> None:
