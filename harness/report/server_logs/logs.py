@@ -304,8 +304,8 @@ def _recorded(file: ServerLogFile, batches: Iterable[log_index.LogBatch]) -> tup
 
 
 def _is_truncated(file: ServerLogFile, batches: Sequence[log_index.LogBatch]) -> bool:
-    """Returns True if a log was read only in part, reached the size limit on its host, or lacks lines that we saw."""
-    if not file.is_complete or file.offsets[-1] >= LOG_MAX:
+    """Returns True if a log was read only in part, was cut off on its host, or lacks lines that we saw."""
+    if not file.is_complete or file.offsets[-1] == LOG_MAX:
         return True
     return any(bisect_left(file.offsets, last.offset) + last.count > len(file) for last in batches[-1:])
 

@@ -15,7 +15,7 @@ from onethrone.harness.report.server_logs.logs import LogLine, ServerLogs, decod
 from onethrone.harness.report.server_logs.templates import template
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.systems.logs import log_layout
-from onethrone.harness.systems.supervisors import PREFIX
+from onethrone.harness.systems.supervisors import OUTPUT_DROPPED, PREFIX
 from onethrone.harness.util import masking
 
 SHAPES_MAX = 100_000
@@ -23,8 +23,8 @@ SHAPES_MAX = 100_000
 
 _SAME_DIGITS = bytes.maketrans(b"0123456789abcdef", b"1" * 16)
 _LOOPBACK = b"127.0.0.1"
-_THINNED = b"(Onethrone suppresses repeats"
-"""How the line begins that says that a container's log was filtered."""
+_THINNED = (b"(Onethrone suppresses repeats", OUTPUT_DROPPED.encode())
+"""How the lines begin that say that a container's log was filtered, or that a supervisor dropped output."""
 
 
 class TemplateLines(NamedTuple):

@@ -74,6 +74,8 @@ BACKLOG_MAX = 72 << 10
 """An upper limit on the bytes that a terminal holds before its writer blocks. Measured on Linux: 15 to 22 KB."""
 LOG_MAX = 256 << 20
 """The size of the log in bytes above which the candidate's output is dropped."""
+LOG_FULL = f"the log exceeds {LOG_MAX >> 20} MB, so further output is discarded"
+"""The report recognizes this error by `harness.systems.supervisors.OUTPUT_DROPPED`."""
 RECORDS_MAX = LOG_MAX + (64 << 20)
 """The size of the log in bytes above which even our own records are dropped."""
 UNREADABLE_MAX = 100
@@ -612,7 +614,7 @@ class CandidateReader:
             text = line.rstrip(b"\r").decode("utf-8", "replace")
             self._append(f" {text}" if text.startswith(common.PREFIX) else text)
             if self._size > LOG_MAX:
-                self._record(error=f"the log exceeds {LOG_MAX >> 20} MB, so further output is discarded")
+                self._record(error=LOG_FULL)
 
     def _record(self, **fields: Any) -> None:
         """Queues the fields for the log as one of our own JSON records, unless the log exceeds RECORDS_MAX."""

@@ -178,7 +178,18 @@ def test_no_message_is_expected_of_a_host_that_does_not_run(
     assert [message.hosts for message in compare(run.write()).missing] == expected
 
 
-@pytest.mark.parametrize("damage", ["cut", "rotated", "filtered", "too long", "too varied", "unreadable", "absent"])
+def test_a_log_that_has_grown_beyond_the_limit_of_supervisors_is_complete(
+    run: LoggedRun, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run.log("n1", "from a large log", 55)
+    monkeypatch.setattr(logs, "LOG_MAX", (run.write() / "n1/server.log").stat().st_size - 1)
+    comparison = compare(run.folder)
+    assert (unusual(comparison), comparison.incomplete) == (["from a large log"], [])
+
+
+@pytest.mark.parametrize(
+    "damage", ["cut", "at limit", "dropped", "rotated", "filtered", "too long", "too varied", "unreadable", "absent"]
+)
 def test_nothing_is_claimed_from_an_incomplete_log(
     run: LoggedRun, damage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -188,6 +199,10 @@ def test_nothing_is_claimed_from_an_incomplete_log(
     log = run.write() / "n1/server.log"
     if damage == "cut":
         log.write_text("".join(log.read_text().splitlines(keepends=True)[:-1]))
+    elif damage == "at limit":
+        monkeypatch.setattr(logs, "LOG_MAX", log.stat().st_size)
+    elif damage == "dropped":
+        log.write_text(log.read_text() + 'onethrone> {"error": "the log exceeds 256 MB, so further output is..."}\n')
     elif damage == "rotated":
         log.with_suffix(".log.1.gz").touch()
     elif damage == "filtered":

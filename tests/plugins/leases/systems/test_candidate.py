@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,8 +12,10 @@ from onethrone.harness.campaign.planning import plan as campaigns
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import system_of
 from onethrone.harness.runs.scheduling import run_schedule
+from onethrone.harness.systems.supervisors import OUTPUT_DROPPED, PREFIX
 from onethrone.nemesis.injector.server import processes
 from onethrone.nemesis.injector.server.processes import BRIEF_LIVES, RESTART_MAX_S, ServerProcess, check_definition
+from onethrone.plugins.leases.systems.candidate_on_host import LOG_FULL
 
 
 @pytest.fixture
@@ -50,3 +53,7 @@ def test_a_crash_loop_backs_off_and_a_long_life_ends_that(tmp_path: Path, monkey
 
     assert [delay_s(0) for _ in range(BRIEF_LIVES + 5)] == [*[1] * BRIEF_LIVES, 2, 4, 8, RESTART_MAX_S, RESTART_MAX_S]
     assert [delay_s(60), delay_s(0)] == [1, 1]
+
+
+def test_the_report_recognizes_the_record_about_dropped_output() -> None:
+    assert (PREFIX + json.dumps({"error": LOG_FULL})).startswith(OUTPUT_DROPPED)
