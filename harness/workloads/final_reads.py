@@ -8,7 +8,8 @@ the server is asked again. The list is accepted only when data loss is the only 
 2.  We write one more value, the *marker*. A server that lists the marker has caught up with everything before it. Its
     list is accepted once the same values have been missing for SETTLE_S.
 3.  Without the marker, a list is accepted after PATIENCE_S if it has a value later than a missing one, or if even the
-    leader is missing that value. A server that is merely behind gets no final read, and `catch-up` checks its attempts.
+    leader is missing that value although the marker was acknowledged. In a cluster that cannot commit, every server may
+    be behind. A server that is merely behind gets no final read, and `catch-up` checks its attempts.
 4.  An empty list is accepted only if `read` works. A shell pipeline may print nothing and succeed after a failure.
 
 A delayed replica only has to list the values that are older than its delay, so nobody waits for the rest.
@@ -184,7 +185,7 @@ class FinalReads:
         if self._marker in values and age_s >= min(SETTLE_S, self._patience_s):
             return
         leader_answered = self._leader not in self._problems or self._leader in self._gaps
-        is_gone = first not in self._listed and leader_answered
+        is_gone = first not in self._listed and leader_answered and self._marker is not None
         if age_s < self._patience_s or not (is_gone or max(values, default=0) > first):
             raise IncompleteList(f"{lacks}; the server may not have caught up", values & self._operations.committed)
 
