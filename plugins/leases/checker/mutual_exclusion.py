@@ -19,7 +19,8 @@ These cases neither prove an overlap nor rule one out, so they make the guarante
     turns, so no overlap of such leaderships is checked.
 3.  Overlaps that only short stalls explain follow each other within a lease, for more than half a lease in total. They
     may be one long overlap.
-4.  A leadership is `unclear`, or no leadership in the run certainly lasted for any length of time.
+4.  A leadership is `unclear`, or most ACT lines belong to leaderships that did not certainly last for any length of
+    time. Two such leaderships never overlap, even if both candidates work throughout.
 
 A leadership with a single ACT line can never overlap in this sense. `simultaneous_wins` warns about some of those.
 """
@@ -363,12 +364,18 @@ def _uncertainties(leaderships: Sequence[CandidateLeadership]) -> Iterator[Reaso
                 "never have given up leadership; print LEAD or a token whenever a candidate becomes leader"
             )
             yield Reason("tenure-unclear", message, (host, rival))
-    if leaderships and not any(leadership.lasted > leadership.begun for leadership in leaderships):
+    brief = [leadership for leadership in leaderships if leadership.lasted <= leadership.begun]
+    if 2 * _count_act_lines(brief) > _count_act_lines(leaderships):
         yield Reason(
             "too-few-work-reports",
-            "no leader printed enough ACT lines to detect an overlap; "
-            "print ACT at least three times from acquiring the lease to releasing it, always with the same token",
+            "most leaderships had too few ACT lines to detect an overlap; print ACT at least three times from "
+            "acquiring the lease to releasing it, always with the same token, and without WANT or LEAD in between",
         )
+
+
+def _count_act_lines(leaderships: Sequence[CandidateLeadership]) -> int:
+    """Counts the ACT lines of these leaderships, including those that were collapsed."""
+    return sum(1 + report.value.folded for leadership in leaderships for report in leadership.work_reports)
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

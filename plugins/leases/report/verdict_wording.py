@@ -51,7 +51,7 @@ _EXPLANATIONS = {
     "turns-unclear": ("The candidates may be taking turns.", "Print LEAD whenever a candidate becomes leader."),
     "too-few-work-reports": (
         "The candidates printed ACT too rarely to detect two leaders at once.",
-        "Print ACT about five times a second.",
+        "Print ACT about five times a second, and do not print WANT or LEAD for a renewal.",
     ),
     "store-lost-data": (
         "The lock service lost data, which may explain the wrong fencing tokens.",

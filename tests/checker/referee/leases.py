@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import pairwise, permutations, takewhile
@@ -157,7 +158,10 @@ def mutual_exclusion(case: Case) -> Iterator[Answer | Finding]:
         if _too_long(case, (new.begun, earliest(old.work_reports[-1])), old.host, new.host) != HELD:
             yield NOT_VIOLATED
     split = len(leaderships(case)) > sum(len(_own_leaderships(case, host)) for host in case.hosts("candidate"))
-    if turns or split or not any(one.begun < one.lasted for one in leaderships(case)):
+    lines = Counter[bool]()
+    for one in leaderships(case):
+        lines[one.begun < one.lasted] += sum(1 + op["value"].get("folded", 0) for op in one.work_reports)
+    if turns or split or not lines or lines[False] > lines[True]:
         yield NOT_VIOLATED
     yield from _simultaneous_wins(case)
 

@@ -378,6 +378,21 @@ def test_leaderships_of_one_work_report_each_show_too_little(verdict_of: Verdict
     assert verdict_of(builder.finish(60)) == "inconclusive: too-few-work-reports"
 
 
+@pytest.mark.parametrize(("steady_until", "expected"), [(3, "inconclusive: too-few-work-reports"), (50, "passed")])
+def test_one_long_leadership_does_not_make_up_for_a_majority_of_single_work_reports(
+    verdict_of: VerdictOf, steady_until: int, expected: str
+) -> None:
+    """Two candidates that print WANT before each renewal look the same whether they take turns or both work."""
+    builder = LeaseHistoryBuilder()
+    builder.works("n2", 1, steady_until, lead=True)
+    builder.isolate("n4", 10, 40)
+    for at in range(steady_until + 1, 60):
+        for host, offset_s in (("n2", 0), ("n3", 0.5)):
+            builder.want(host, at + offset_s - 0.1)
+            builder.report_work(host, at + offset_s, window_s=0.1)
+    assert verdict_of(builder.finish(60)) == expected
+
+
 # ---- allowances ----
 
 
