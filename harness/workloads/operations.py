@@ -138,6 +138,14 @@ class RegisterOperations(ClientOperations):
         """The greatest value that a client has tried to write."""
         self.last_acknowledged = 0
         self.committed: set[int] = set()
+        self._last_value_at_commit: dict[int, int] = {}
+
+    def was_written_after(self, value: int, earlier: int) -> bool:
+        """Returns True if the write of `value` began after a write or a single read had shown `earlier` as committed.
+
+        A greater value is not enough, because concurrent writes may be applied in any order.
+        """
+        return value > self._last_value_at_commit.get(earlier, value)
 
     def undecided(self) -> list[int]:
         """Returns the latest values whose writes are in progress or ended as `info`, and that no read has found."""
@@ -186,6 +194,7 @@ class RegisterOperations(ClientOperations):
             if not is_committed or value in self.committed:
                 return
             self.committed.add(value)
+            self._last_value_at_commit[value] = self.last_value
         self._on_commit(value)
 
 

@@ -106,6 +106,19 @@ def test_a_value_that_one_server_has_skipped_is_lost(run: Run, behind: set[str],
     assert run.final_reads()["n3"] == listed
 
 
+def test_a_follower_may_stop_between_two_concurrent_writes(run: Run) -> None:
+    class Overtaken(Session):
+        def write(self, value: int) -> None:
+            run.operations.write(Caller("n1", run.session("n1")))
+            run.replicas.behind = {"n3"}
+            super().write(value)
+
+    run.operations.write(Caller("n1", Overtaken(run.replicas, "n1", 60)))
+    assert run.replicas.copies["n3"] == {1, 2, 3, 5}
+    assert list(run.finish()) == ["n3"]
+    assert "n3" not in run.final_reads()
+
+
 def test_values_that_no_server_has_are_lost(run: Run) -> None:
     run.replicas.behind, run.replicas.copies = {*HOSTS}, {host: set() for host in HOSTS}
     assert run.finish() == {}
