@@ -648,7 +648,7 @@ class Daemon:
         for tail in list(connection.tails.values()):
             while connection is self.connection and connection.has_room_for(tail):
                 try:
-                    push = tail.read()
+                    push = tail.read(disk_has_filled=self._had_space_at is None)
                     tail.error = ""
                 except OSError as error:
                     if tail.error != str(error):  # the next read may succeed

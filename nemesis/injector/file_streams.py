@@ -9,6 +9,9 @@ A line that is too long or is not UTF-8 is replaced by an object, so that nobody
 The lines after it are streamed as usual:
 
     {"line": "the first 500 characters", "why": "it is not UTF-8: byte 0xff at 17"}
+
+So is a line that was written in parts after the disk has filled up. A full disk can cut a line short, and the next line
+then continues it: "term 2" and "2027-01-04 ..." would read as term 22027.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ SEARCHED_MAX_BYTES = 64 << 20
 """Maximum number of bytes in which one read searches for the end of a line that is too long."""
 LINE_SHOWN = 500
 """Maximum number of characters that are sent of an unreadable line."""
+TORN = "it was written in parts while the disk may have been full, so it may be two lines that ran together"
 
 Line = Union[str, dict[str, str]]
 
@@ -48,16 +52,18 @@ class FileStream:
         """When a read last found no new bytes at all, not even the start of a line."""
         self._searched = 0
         """The offset up to which we have searched for the end of an overlong line."""
+        self._unfinished_offset: int | None = None
+        """The offset of the last line of which a read found only the start."""
 
-    def read(self) -> dict[str, Any] | None:
+    def read(self, disk_has_filled: bool = False) -> dict[str, Any] | None:
         """Returns a message with the next complete lines, or None if there are none yet. Raises OSError."""
         read_at = time.monotonic_ns()
-        push = self._read(read_at)
+        push = self._read(read_at, disk_has_filled)
         if push is None:
             self.since = read_at
         return push
 
-    def _read(self, read_at: int) -> dict[str, Any] | None:
+    def _read(self, read_at: int, disk_has_filled: bool) -> dict[str, Any] | None:
         """Returns a message with the next complete lines, or None. `read_at` is the current monotonic time.
 
         A file that does not exist yet counts as empty. Raises OSError if the file has been truncated or deleted.
@@ -74,8 +80,12 @@ class FileStream:
                 data = file.read(LINE_MAX_BYTES)
                 end = data.rfind(b"\n") + 1
                 if end:
-                    return self._push(lines(data[:end]), self.offset + end)
+                    new_lines = lines(data[:end])
+                    if disk_has_filled and self._unfinished_offset == self.offset:
+                        new_lines[0] = _unreadable(data[: data.index(b"\n")], TORN)
+                    return self._push(new_lines, self.offset + end)
                 if len(data) < LINE_MAX_BYTES:
+                    self._unfinished_offset = self.offset
                     return None
                 after = self._end_of_line(file)
                 if after is None:
