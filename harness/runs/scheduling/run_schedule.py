@@ -454,7 +454,7 @@ def choose(
         remedy = joined(
             "\n  ", [leave_out if remaining else "None of the schedule's faults can run on these hosts.", permission]
         )
-        message = "\n".join(f"schedule: {refusal}" for refusal in refusals)
+        message = _one_per_line([f"schedule: {refusal}" for refusal in refusals])
         raise UsageError(message, remedy=remedy)
     if together := conflicts(_fault_types_of(schedule), power_capabilities(plan)):
         raise UsageError(
@@ -474,7 +474,7 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
     where = written_schedule.name_of(plan.nemesis.schedule)
     if reasons := {fault.id: why for fault in schedule.faults if (why := why_no_change(plan, system, fault))}:
         raise UsageError(
-            "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
+            _one_per_line([f"{where}: {fault}: {why}" for fault, why in reasons.items()]),
             remedy="Change or remove these faults.",
         )
     roles = roles_of(plan, system)
@@ -487,15 +487,23 @@ def check_roles(plan: Plan, system: System, schedule: Schedule) -> None:
         # The prefix tells a host from a symbolic target with the same name.
         names = [target_lists.HOST_PREFIX + name if name in TARGETS else name for name in service_hosts(plan, system)]
         raise UsageError(
-            "\n".join(f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes),
+            _one_per_line([f"{where}: {wrong.fault}: {wrong.message}" for wrong in mistakes]),
             remedy=f"Remove these faults, or give them another target, such as {others}."
             + (f" The services are: {', '.join(names)}." if names else ""),
         )
     if reasons := impossible_faults(plan, schedule):
         raise UsageError(
-            "\n".join(f"{where}: {fault}: {why}" for fault, why in reasons.items()),
+            _one_per_line([f"{where}: {fault}: {why}" for fault, why in reasons.items()]),
             remedy="Change the order or the targets of these faults (see docs/membership.md).",
         )
+
+
+def _one_per_line(mistakes: list[str]) -> str:
+    """Lists the first mistakes of a schedule, and counts the rest. A generated file can have thousands."""
+    listed, rest = mistakes[: written_schedule.PROBLEMS_MAX], mistakes[written_schedule.PROBLEMS_MAX :]
+    if rest:
+        listed.append(f"and {len(rest)} more errors")
+    return "\n".join(listed)
 
 
 def missing_roles(plan: Plan, system: System, schedule: Schedule) -> list[Mistake]:

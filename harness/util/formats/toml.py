@@ -304,7 +304,7 @@ def _warn_once(line: str) -> None:
 
 def _convert(key: str, value: Any, hint: Any) -> Any:
     """Converts a key's value to the type `hint`, parsing a duration if the key ends in `_s`. Raises ValueError."""
-    if key.endswith("_s") and isinstance(value, str):
+    if key.endswith("_s") and isinstance(value, str) and get_origin(hint) is not dict:
         seconds = durations.seconds(value)
         if seconds is None:
             raise ValueError(f"must be a number of seconds or a duration such as {durations.EXAMPLES}, not {value!r}")

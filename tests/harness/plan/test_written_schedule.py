@@ -106,6 +106,12 @@ def test_json_has_the_same_defaults_and_the_hosts_decide_the_number_of_servers(t
     assert (load(file).servers, load(file, list("abcdefg"), seed=4).servers, load(file, seed=4).seed) == (5, 7, 4)
 
 
+def test_a_duration_in_place_of_a_table_of_durations_is_refused(tmp_path: Path) -> None:
+    file = written(tmp_path, 'waited_s = "5s"\n[[fault]]\ntype = "kill"\ntargets = "leader"')
+    with pytest.raises(UsageError, match="waited_s: must be a table"):
+        load(file)
+
+
 def test_all_mistakes_are_reported_at_once_with_their_lines(tmp_path: Path) -> None:
     file = written(
         tmp_path,

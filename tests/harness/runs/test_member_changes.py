@@ -279,6 +279,12 @@ def test_a_change_that_the_system_cannot_make_is_refused(options: Any, change: A
         dry_run(plan)
 
 
+def test_only_the_first_of_many_refused_changes_are_listed() -> None:
+    options: Any = {"system": "onethrone", "schedule": [{"type": "remove-member", "targets": "follower"}] * 60}
+    with contextlib.ExitStack() as resources, pytest.raises(UsageError, match="and 10 more errors"):
+        dry_run(plan_of(options, resources, dry_run=True)[0])
+
+
 @pytest.mark.needs_plugins
 @pytest.mark.parametrize("options", [{"schedule": [{"type": "remove-member"}]}, {"spares": 1}])
 def test_the_members_of_an_attached_cluster_never_change(options: Any, tmp_path: Path) -> None:
