@@ -99,12 +99,13 @@ class _Commands(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Finds the subcommand as click does, and suggests one if the name is mistyped."""
+        name = args[0]  # click empties the list if the name looks like an option
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError:
             # click suggests only commands that are registered with the group, and ours are imported on demand.
-            if close := difflib.get_close_matches(args[0], [*subcommands(), "--help"], n=1):
-                ctx.fail(f"No such command {args[0]!r}. Did you mean {close[0]!r}?")
+            if close := difflib.get_close_matches(name, [*subcommands(), "--help"], n=1):
+                ctx.fail(f"No such command {name!r}. Did you mean {close[0]!r}?")
             raise
 
     def invoke(self, ctx: click.Context) -> Any:

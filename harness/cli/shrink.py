@@ -56,6 +56,7 @@ from onethrone.harness.runs.options import (
     within_limits,
 )
 from onethrone.harness.runs.series import goals
+from onethrone.harness.systems.bug_names import check_bug
 from onethrone.harness.util.formats import durations
 from onethrone.harness.util.formats.toml import did_you_mean
 from onethrone.harness.util.process import exit_codes, signals
@@ -220,6 +221,7 @@ def _check_run(options: _Options) -> Plan | None:
         within_limits(with_schedule, options.of_run)
         plan = plan.limited(limits_of(options.of_run))
     if plan is None:
+        check_bug(options.planted_bug or "", "")
         source = load_source_run(run)
         for difference in source.differences(source.bug if options.planted_bug is None else options.planted_bug):
             click.echo(f"onethrone: {run}: {difference}", err=True)

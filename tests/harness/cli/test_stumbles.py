@@ -16,6 +16,17 @@ def test_an_image_is_named_and_leads_to_its_guide(system: str, capsys: pytest.Ca
     assert (code, repr(system) in err, "docs/compose.md" in err) == (254, True, True), err
 
 
+def test_an_option_in_place_of_the_command_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    code, _, err = command(capsys, "--", "-1")
+    assert (code, "No such option" in err) == (254, True), err
+
+
+def test_a_mistyped_bug_is_refused_before_shrinking_begins(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    command(capsys, "simulate", "--seed", "1", "--bug", "half-quorum", "--results", tmp_path)
+    code, _, err = command(capsys, "shrink", tmp_path / "latest", "--bug", "half-qorum")
+    assert (code, err.splitlines()[0]) == (254, "onethrone: --bug half-qorum: unknown bug"), err
+
+
 @pytest.mark.parametrize("fault_type", ["split-shard", "swipe"])
 def test_a_fault_that_no_fault_type_does_gets_no_guess(
     fault_type: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
