@@ -8,9 +8,8 @@ the server is asked again. The list is accepted only when data loss is the only 
 2.  We write one more value, the *marker*. A server that lists the marker has caught up with everything before it. Its
     list is accepted once the same values have been missing for SETTLE_S.
 3.  Without the marker, a list is accepted after PATIENCE_S if it has a value that was sent after a missing one was
-    committed, or if even the leader is missing that value although the marker was acknowledged. In a cluster that
-    cannot commit, every server may be behind. A server that is merely behind gets no final read, and `catch-up` checks
-    its attempts.
+    committed, or if even the leader is missing that value. In a cluster without a leader, every server may be behind.
+    A server that is merely behind gets no final read, and `catch-up` checks its attempts.
 4.  An empty list is accepted only if `read` works. A shell pipeline may print nothing and succeed after a failure.
 
 A delayed replica only has to list the values that are older than its delay, so nobody waits for the rest.
@@ -186,7 +185,9 @@ class FinalReads:
         if self._marker in values and age_s >= min(SETTLE_S, self._patience_s):
             return
         leader_answered = self._leader not in self._problems or self._leader in self._gaps
-        is_gone = first not in self._listed and leader_answered and self._marker is not None
+        # A cluster that lost all of its data may refuse the marker, because the table or parent node is gone too.
+        has_leader = self._leader in self._gaps or self._marker is not None
+        is_gone = first not in self._listed and leader_answered and has_leader
         latest = max(values, default=0)
         has_skipped = any(self._operations.was_written_after(latest, value) for value in missing)
         if age_s < self._patience_s or not (is_gone or has_skipped):

@@ -125,12 +125,18 @@ def test_values_that_no_server_has_are_lost(run: Run) -> None:
     assert run.final_reads() == {host: [] for host in HOSTS}
 
 
-@pytest.mark.parametrize("named_leader", [None, "n1", "n4"], ids=["no leader", "cannot commit", "leader is not asked"])
-def test_a_cluster_that_accepts_no_writes_may_only_be_behind(run: Run, named_leader: str | None) -> None:
+@pytest.mark.parametrize("named_leader", [None, "n4"], ids=["no leader", "leader is not asked"])
+def test_a_cluster_without_a_leader_may_only_be_behind(run: Run, named_leader: str | None) -> None:
     """As with a Raft server that has the last value in its log, but cannot learn that the value is committed."""
     run.replicas.leader, run.replicas.copies = "", {host: {1, 2} for host in HOSTS}
     assert FinalReads(HOSTS, run.operations, run.session, named_leader, leader_reads=False).run(30).keys() == {*HOSTS}
     assert run.final_reads() == {}
+
+
+def test_a_leader_that_lost_everything_is_read_although_it_refuses_writes(run: Run) -> None:
+    run.replicas.leader, run.replicas.copies = "", {host: set() for host in HOSTS}
+    assert FinalReads(HOSTS, run.operations, run.session, "n1", leader_reads=False).run(30) == {}
+    assert run.final_reads() == {host: [] for host in HOSTS}
 
 
 def test_a_read_all_that_stops_after_one_page_loses_nothing(run: Run) -> None:
