@@ -29,7 +29,7 @@ def _inspect(servers: Servers, logins: Sequence[Login]) -> AssumedTable:
         for pattern in [rf"Listening for {kind} connections on \S*:(\d{{1,5}})"]
     }
     versions = logged_by_each(servers, r"Version: +(\d[\w.-]*)", "its version").values()
-    is_usual = all(release.at_least(version, 2, 10) for version in versions) and not any(
+    is_usual = all(release.at_least(version, "2.10") for version in versions) and not any(
         re.search(r"ping_|include", config_of(server), re.IGNORECASE) for server in servers.values()
     )
     monitors = {

@@ -97,7 +97,7 @@ class NatsSettings(SystemSettings, frozen=True):
         more seconds (at most 120). The servers replace the connection once `ping_max` pings go unanswered, which limits
         the sum of both times. Since 2.10, they ping each other at least every 30 s.
         """
-        interval_s = min(self.ping_interval_s, 30.0) if release.at_least(self.version, 2, 10) else self.ping_interval_s
+        interval_s = min(self.ping_interval_s, 30.0) if release.at_least(self.version, "2.10") else self.ping_interval_s
         return min(120.0, (self.ping_max + 1) * interval_s / 2)
 
 

@@ -126,7 +126,7 @@ class Nats:
             GuaranteeSpec("linearizable"),
             GuaranteeSpec("leader-history", "reported", why="NATS does not log how up to date each voter is"),
         ]
-        if not release.at_least(settings.version, 2, 10):
+        if not release.at_least(settings.version, "2.10"):
             guarantees.append(
                 GuaranteeSpec("evidence", "reported", why="before NATS 2.10, a vote response carries the previous term")
             )
