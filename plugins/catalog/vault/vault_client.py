@@ -13,12 +13,15 @@ import http.client
 import json
 import re
 import sys
+import time
 from functools import cache
 from typing import Any, NamedTuple
 
 from onethrone import on_host
 
 ERRORS = (OSError, ValueError, http.client.HTTPException)
+UNSEAL_S = 20.0
+"""How long a server may take to unseal before it gets its key again."""
 
 
 class VaultServer(NamedTuple):
@@ -104,22 +107,29 @@ def init(address: str) -> None:
 
 
 def unseal() -> None:
-    """Unseals this server, and exits with an error if it is still sealed, as a joining server is for a moment."""
+    """Unseals this server, and exits with an error if it is still sealed after `UNSEAL_S`.
+
+    A joining server accepts the key at once, but unseals about a second later. It must not get the key again in that
+    time. Vault 2.0.1 then unseals twice, and from then on stays active when it loses its Raft leadership.
+    """
     status = request("GET", "sys/seal-status")
-    if status["sealed"] and (
-        status["recovery_seal"] or request("PUT", "sys/unseal", {"key": secrets()["key"]})["sealed"]
-    ):
-        sys.exit("Vault is still sealed")
+    if status["sealed"] and not status["recovery_seal"]:
+        request("PUT", "sys/unseal", {"key": secrets()["key"]})
+    deadline = time.monotonic() + UNSEAL_S
+    while request("GET", "sys/seal-status")["sealed"]:
+        if time.monotonic() > deadline:
+            sys.exit("Vault is still sealed")
+        time.sleep(0.1)
 
 
 def join(count: str) -> None:
-    """Joins the first server's cluster and unseals. Exits with an error until the cluster has `count` voters.
+    """Joins the first server's cluster. Exits with an error until the cluster has `count` voters.
 
+    Meanwhile, `after_start` unseals the server. A second key from here could unseal it twice (see `unseal`).
     With `retry_join`, the server joins by itself. A new server becomes a voter once autopilot considers it stable.
     """
     if not request("GET", "sys/seal-status")["initialized"] and "retry_join" not in server().config:
         request("PUT", "sys/storage/raft/join", {"leader_api_addr": secrets()["url"]})
-    unseal()
     request("PUT", "sys/storage/raft/autopilot/configuration", {"server_stabilization_time": "1s"})
     servers = request("GET", "sys/storage/raft/configuration")["data"]["config"]["servers"]
     if sum(one["voter"] for one in servers) < int(count):

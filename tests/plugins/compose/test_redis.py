@@ -101,15 +101,22 @@ def test_two_servers_with_passwords_their_own_ports_and_a_proxy() -> None:
         "scale": 3,
     }
     proxy = images.with_programs("haproxy", "/usr/sbin/haproxy").derive("haproxy", {"/haproxy.cfg": HAPROXY})
-    write(
-        {
-            "red": server | {"environment": own | {"REDIS_PORT_NUMBER": "7001"}},
-            "blue": server | {"environment": own | {"REDIS_PORT_NUMBER": "7002", "REDIS_REPLICATION_MODE": "slave"}},
-            "watch": sentinel,
-            "proxy": {"image": str(proxy.archive()), "command": "/usr/sbin/haproxy -db -f /haproxy.cfg"},
-        }
-    )
-    assert assert_fails_over(run_and_check(KILL), "Sentinel")["deciders"] == ["watch-1", "watch-2", "watch-3"]
+    red, blue = own | {"REDIS_PORT_NUMBER": "7001"}, own | {"REDIS_PORT_NUMBER": "7002"}
+    services: dict[str, Any] = {
+        "red": server | {"environment": red},
+        "blue": server | {"environment": blue | {"REDIS_REPLICATION_MODE": "slave"}},
+        "watch": sentinel,
+        "proxy": {"image": str(proxy.archive()), "command": "/usr/sbin/haproxy -db -f /haproxy.cfg"},
+    }
+    # No server has the Sentinels' password, so the extra client can only use the proxy.
+    write(services)
+    assert assert_fails_over(run_and_check(KILL), "proxy:5001")["deciders"] == ["watch-1", "watch-2", "watch-3"]
+
+    # With the password, it prefers the Sentinels, unless the user names the proxy.
+    for name in ("red", "blue"):
+        services[name]["environment"]["REDIS_SENTINEL_PASSWORD"] = "other-3-y"
+    write(services)
+    assert_fails_over(run_and_check(KILL), "Sentinel")
     Path("proxy.toml").write_text('compose = "compose.yaml"\nsettings.via = "proxy:5001"')
     assert_fails_over(run_and_check(KILL, system="proxy.toml"), "proxy:5001")
     assert 69 <= next(iter(read(latest_run(RESULTS)))).value["bounds"]["convergence_s"] < 70

@@ -116,6 +116,10 @@ def test_vault_is_initialized_and_unsealed(served: Registry, retry_join: bool) -
     image = served.push(conda_images.vault())
     write({name: service(name) for name in ("safe1", "safe2", "safe3")})
     assert "no service in the file initializes the cluster" in assert_passed_with_clients()
+    for log in latest_run(RESULTS).glob("*/server.log"):
+        text = log.read_text()
+        # A server that is unsealed twice stays active after it has lost its leadership.
+        assert text.count("core: vault is unsealed") == text.count("Vault server started!"), log
     assert run_op()["bounds"]["convergence_s"] == 30
 
 
