@@ -137,7 +137,8 @@ def test_consul_with_a_token_on_other_ports(served: Registry) -> None:
         "environment": {"CONSUL_LOCAL_CONFIG": json.dumps(config)},
     }
     write({f"mesh{n}": server for n in (1, 2, 3)})
-    assert_passed_with_clients()
+    # No partition: with ACLs, the status request of a follower can hang on its isolated leader (docs/systems.md).
+    assert_passed_with_clients(KILL_LEADER)
     assert 30 <= run_op()["bounds"]["convergence_s"] < 31
 
 
