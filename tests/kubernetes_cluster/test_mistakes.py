@@ -46,7 +46,7 @@ def test_a_probe_kill_whose_event_the_kubelet_dropped_is_not_a_crash(tmp_path: P
 def test_data_on_an_empty_dir_fails_a_default_run(tmp_path: Path) -> None:
     run = run_plan(VARIANTS / "etcd-empty-dir/plan.toml", tmp_path)
     assert run.outcome == "failed"
-    assert "Keep the data on a PersistentVolumeClaim" in report_text(run)
+    assert "with nothing in /data (emptyDir), because it has no PersistentVolumeClaim" in report_text(run)
 
 
 @pytest.mark.parametrize("plan", ["plan.toml", "by-label.toml"])
