@@ -246,7 +246,7 @@ class Trial:
         cases = list(ET.parse(folder / "junit.xml").getroot().iter("testcase"))
         page = (folder / "report.html").read_text()
         title = page.partition("<title>")[2].partition(" ")[0]
-        shown = (self.code, summary["valid"], title, next((child.tag for child in cases[0]), None))
+        shown = (self.code, summary["valid"], title, junit_outcome(cases[0]))
         if shown != expectation:
             problems.append(
                 f"exit code, summary.json, title, junit.xml are {shown}, and not {expectation}: {summary['summary']}"
@@ -257,12 +257,10 @@ class Trial:
         for word in ("passed", "failed", "inconclusive", "aborted"):
             count = sum(run.word == word for run in ours)
             if summary["runs"][word] != count:
-                problems.append(
-                    f"summary.json counts {summary['runs']['hosts'][word]} {word} runs, the journal {count}"
-                )
+                problems.append(f"summary.json counts {summary['runs'][word]} {word} runs, the journal {count}")
         if summary["harness_failed"] != sum(run.harness for run in counted):
             problems.append(f"summary.json: harness_failed is {summary['harness_failed']}")
-        tags = {case.get("name", "")[:6]: next((child.tag for child in case), None) for case in cases}
+        tags = {case.get("name", "")[:6]: junit_outcome(case) for case in cases}
         for run in ours:
             tag = {"passed": None, "failed": "failure", "inconclusive": "error", "aborted": "skipped"}[run.word]
             if tags.get(run.id, "absent") != tag:
@@ -291,6 +289,11 @@ class Trial:
                 if ".pyz" in command_line(pid)
             }
         return [f"left on a host: {one}" for one in sorted(leftovers)]
+
+
+def junit_outcome(case: ET.Element) -> str | None:
+    """The tag that says how a JUnit test case ended, or None if it passed."""
+    return next((child.tag for child in case if child.tag in ("failure", "error", "skipped")), None)
 
 
 def contains(pattern: str, lines: Sequence[str]) -> bool:

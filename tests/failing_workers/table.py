@@ -194,11 +194,12 @@ class Outage:
 
 
 def expected(mode: FailureMode, run: ObservedRun, broken: Outage) -> Ending | None:
-    """How this run should end; None: it began before the worker was repaired, and ended after: either way will do."""
+    """How this run should end; None if the worker broke or was repaired just then, so either ending will do."""
     if not broken.at or (run.ended and run.ended < broken.at):
         return PASSED
     if run.started < broken.at:
-        return mode.during
+        # The next run starts so soon after the last one that it may check its hosts before or after they break.
+        return None if mode.between else mode.during
     if mode.after is None:
         return PASSED
     if not broken.repaired_at or run.ended < broken.repaired_at:
