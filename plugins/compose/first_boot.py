@@ -717,6 +717,6 @@ def _watch(
             return None
         if tier and tier.is_settled and not is_awaited:
             settled = settled or now
-            if now - settled > LATE_S or all(log.role for log in running):
+            if now - settled > LATE_S or not tier.may_grow(running):
                 return None
         time.sleep(PERIOD_S)

@@ -168,6 +168,13 @@ class Tier:
         has_elected = is_led and all(log.role in ("LEADING", "FOLLOWING", "OBSERVING") for log in self.voters)
         return has_elected if self.format.standing_leader else all(log.role for log in self.voters)
 
+    def may_grow(self, logs: Iterable[ServiceLog]) -> bool:
+        """Returns True if one of the other services may yet turn out to be a member or an observer.
+
+        Such a service has logged no role so far, or is still looking for its leader.
+        """
+        return any(log.role in (None, "LOOKING") for log in logs if log not in self.voters)
+
     def __str__(self) -> str:
         return f"{self.format.title} on {join_names(self.members)}"
 

@@ -56,6 +56,15 @@ def logs_of(**texts: str) -> dict[str, ServiceLog]:
     return logs
 
 
+@pytest.mark.parametrize(("role", "may_grow"), [("", True), ("LOOKING", True), ("OBSERVING", False)])
+def test_the_first_boot_waits_for_an_observer_that_has_not_found_its_leader(role: str, may_grow: bool) -> None:
+    line = "2027-01-04 22:18:53,080 [myid:1] - INFO  [QuorumPeer[myid=1]:QuorumPeer@1518] - "
+    logs = logs_of(a=f"{line}LEADING", b=f"{line}FOLLOWING", c=f"{line}FOLLOWING", late=f"{line}{role}")
+    tier = recognition.tier_of([logs[name] for name in "abc"], logs.values(), None)
+    assert tier is not None
+    assert (tier.is_settled, tier.may_grow(logs.values())) == (True, may_grow)
+
+
 @pytest.mark.parametrize(
     ("system", "path"),
     [
