@@ -69,7 +69,7 @@ COMPACT_FILES = (
 """The files that are kept of a passing run. The last two patterns match its plan, and its system file with its inputs.
 """
 
-HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing", "out-of-space"}
+HOST_REASONS = pool.STARVED_REASONS | {"hindered", "events-missing"}
 """Reason codes that blame an inconclusive run on its hosts."""
 SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted", "epoch-inferred", "disturbed"})
 """Reason codes that blame an inconclusive run on the system under test. Such a run is not discarded."""
@@ -179,6 +179,9 @@ def _why_discarded(failure: str, reported: Ending, reasons: Sequence[Reason]) ->
     """
     if reported.stood_still_s:
         return f"the run was suspended or paused for {format_duration(reported.stood_still_s)}"
+    # Servers crash and boot slowly on a full disk, so it comes before the reasons that blame the system.
+    if full_disk := next((reason.message for reason in reasons if reason.code == "out-of-space"), ""):
+        return full_disk
     if any(reason.code in SYSTEM_REASONS for reason in reasons):
         return None
     by_hosts = next((reason.message for reason in reasons if reason.code in HOST_REASONS), "")

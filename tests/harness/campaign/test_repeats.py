@@ -67,8 +67,11 @@ def without_faults() -> str:
 GOOD, VIOLATED = history(), history("bad-two-leaders-in-one-epoch", hindered={"n1": "its port is closed"})
 BLOCKED = history(hindered={"n1": "its port is closed"})
 TRUNCATED = "".join(GOOD.splitlines(keepends=True)[:-1])
+_LAST = json.loads(GOOD.splitlines()[-1])
 _EXIT = {"process": "n1", "f": "stopped", "value": {"pid": 7}}
-SERVER_EXITED = f"{TRUNCATED}{json.dumps(json.loads(GOOD.splitlines()[-1]) | _EXIT)}\n"
+_NO_SPACE = {"f": "out-of-space", "value": {"host": "n1", "free_bytes": 0}, "index": _LAST["index"] + 1}
+SERVER_EXITED = f"{TRUNCATED}{json.dumps(_LAST | _EXIT)}\n"
+EXITED_ON_FULL_DISK = f"{SERVER_EXITED}{json.dumps(_LAST | _NO_SPACE)}\n"
 
 
 @pytest.fixture
@@ -121,6 +124,7 @@ def test_a_run_that_was_aborted_before_its_first_op_is_not_inconclusive(state: C
         (history(complete=False), "failed", {"system_failed": True}, 0),
         (history(complete=False), "complete", {}, 0),
         (SERVER_EXITED, "failed", {}, 0),
+        (EXITED_ON_FULL_DISK, "complete", {}, 1),
         (BLOCKED, "aborted", {}, 0),
         (VIOLATED, "complete", {}, 0),
         (GOOD, "complete", {}, 0),
