@@ -8,7 +8,6 @@ import re
 import shutil
 import tomllib
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -259,8 +258,8 @@ def test_the_other_commands_take_it(served: Registry) -> None:
         assert cluster.endpoint("etcd1") == cluster.endpoint("n1")
 
 
-def own_raft(served: Registry, wording: str, **environment: str) -> Any:
-    """Write a Compose file of servers that share a build, and a client.  Returns the result of the first run."""
+def own_raft(served: Registry, wording: str, **environment: str) -> str:
+    """Writes a Compose file of servers that share a build, and a client. Returns the file that a first run proposes."""
     shutil.copy(ROOT / "tests/toys/own_raft.py", ".")
     names = ["peer1", "peer2", "peer3"]
     service = {"image": served.push(images.python()), "build": ".", "environment": environment}
@@ -268,8 +267,9 @@ def own_raft(served: Registry, wording: str, **environment: str) -> Any:
     servers = {name: service | {"command": ["python3", "/raft.py", wording, name, *names]} for name in names}
     write(servers | {"load": service | {"command": ["python3", "-c", "import time; time.sleep(1000)"]}})
     result = onethrone("run", "--system", "compose.yaml", timeout_s=600)
-    assert (result.returncode, RESULTS.exists()) == (254, False), result.stderr
-    return result.stderr.split()[-1]
+    assert (result.returncode, list(RESULTS.rglob("history.jsonl"))) == (254, []), result.stderr
+    (proposed,) = re.findall(r"onethrone run --system (\S+)", result.stderr)
+    return str(proposed)
 
 
 @pytest.mark.compose

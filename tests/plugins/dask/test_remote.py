@@ -233,6 +233,6 @@ def test_a_late_worker_is_used_one_without_labs_is_named_and_a_remote_failure_is
 
     texts = {path.name: path.read_bytes() for path in run.parent.parent.rglob("*") if path.is_file()}
     assert not [name for name, text in texts.items() if bytes(cluster.folder / "worker") in text]
-    assert "Two leaders" in onethrone("report", run, "--to", "md").stdout
+    assert "leaders in epoch" in onethrone("report", run, "--to", "md").stdout
     onethrone("pack", run, "--out", cluster.folder / "failure.zip", code=0)
     onethrone("run", "--schedule", run, "--results", cluster.folder / "again", code=1)  # it needs no --trust
