@@ -21,10 +21,14 @@ KVM_OUTPUT_S = 10.0
 """If a kernel has printed nothing after this many seconds, we assume that KVM does not work here."""
 MEMORY_MB = 512
 KERNEL = (
-    "root=/dev/nvme0n1 rootwait rw devtmpfs.mount=1 nvme_core.io_timeout=3600 console=ttyS0 net.ifnames=0 panic=1"
+    "root=/dev/nvme0n1 rootwait rw devtmpfs.mount=1 console=ttyS0 net.ifnames=0 panic=1"
     " quiet loglevel=4 init=/sbin/onethrone-init mitigations=off cryptomgr.notests no_timer_check norandmaps"
 )
-"""With `norandmaps` a program has the same addresses at each start, so qemu translates its code only once."""
+"""With `norandmaps` a program has the same addresses at each start, so qemu translates its code only once.
+
+Do not raise `nvme_core.io_timeout` from its 30 s. We have seen a read from qemu's NVMe disk never complete during a
+boot, and only that timeout makes the kernel look for the lost completion, or retry.
+"""
 EMULATED = ("-accel", "tcg,tb-size=256", "-cpu", "Nehalem")
 """The oldest processor with x86-64-v2, which some programs need. Newer instructions are slow to emulate."""
 
