@@ -23,6 +23,8 @@ from pathlib import Path
 from tests.failing_workers.lab_worker import LabWorker
 
 HEAL_AFTER_S = 6.0
+HOST_CHECK_S = 5.0
+"""How long after its start a run may still be checking its hosts."""
 
 
 @dataclass(frozen=True)
@@ -199,7 +201,7 @@ def expected(mode: FailureMode, run: ObservedRun, broken: Outage) -> Ending | No
         return PASSED
     if run.started < broken.at:
         # The next run starts so soon after the last one that it may check its hosts before or after they break.
-        return None if mode.between else mode.during
+        return None if mode.between and run.started > broken.at - HOST_CHECK_S else mode.during
     if mode.after is None:
         return PASSED
     if not broken.repaired_at or run.ended < broken.repaired_at:

@@ -21,6 +21,7 @@ def test_an_option_in_place_of_the_command_is_refused(capsys: pytest.CaptureFixt
     assert (code, "No such option" in err) == (254, True), err
 
 
+@pytest.mark.needs_plugins
 def test_a_version_with_too_many_digits_for_an_integer_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     code, _, err = command(capsys, "failover", "--system", f"nats/version={'9' * 5000}")
     assert (code, "must be a version number" in err) == (254, True), err
