@@ -58,12 +58,13 @@ def advice_on_missing_leader(table: Table, healthy: Collection[str], time: int) 
 
 
 def _possible_learners(table: Table, hosts: Collection[str]) -> list[str]:
-    """Returns those of `hosts` that never led or voted, in a system that would not have reported a learner as such."""
+    """Returns those of `hosts` that never led, voted or asked for votes, unless the system reports its learners."""
     run = table.run
     if run.replication or run.words.zab or run.groups is not None:
         return []
     voted = {op.process for op in table.ops("state") if op.value.granted and op.value.granted.to != "nobody"}
-    return sorted(set(hosts) - voted - set(table.hosts("leads")), key=run.sid)
+    campaigned = {op.process for op in table.ops("state") if op.value.candidate_epoch is not None}
+    return sorted(set(hosts) - voted - campaigned - set(table.hosts("leads")), key=run.sid)
 
 
 def _learner_advice(suspects: list[str]) -> str | None:

@@ -595,6 +595,8 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     """Without `faults_known`: the leaders before this one may belong to another cluster, or to an earlier one."""
     reason: Any = None
     """What the server logged about this transition. Only used in messages."""
+    candidate_epoch: Any = None
+    """The epoch in which the server asks for votes. Only used in messages, so any type is accepted."""
 
     @property
     def is_established(self) -> bool:

@@ -131,3 +131,26 @@ def test_a_leader_whose_quorum_depends_on_a_learner_names_the_key(
     builder.fault("f1", "kill", [{"down": killed}], begin=3, end=20)
     stale = [finding for finding in builder.check(tmp_path).violations if finding.code == "stale-leader"]
     assert ["learners = " in finding.advice for finding in stale] == advised
+
+
+@pytest.mark.parametrize(
+    ("candidates", "is_elected", "is_advised"),
+    [
+        pytest.param(["n3", "n4"], False, True, id="n5 may be a learner"),
+        pytest.param(["n3", "n4", "n5"], False, False, id="n5 asked for votes"),
+        pytest.param(["n3", "n4"], True, False, id="the same members elected a leader after all"),
+    ],
+)
+def test_a_missing_leader_is_blamed_on_a_learner_only_if_the_history_allows_it(
+    candidates: list[str], is_elected: bool, is_advised: bool, tmp_path: Path
+) -> None:
+    builder = cluster(5, vocabulary={"looking": "looking for a leader"}, unjudged=["evidence", "leader-history"])
+    builder.fault("f1", "kill", [{"down": ["n1", "n2"]}], begin=3, end=20)
+    for host in ("n3", "n4", "n5"):
+        builder.state(host, at=3.5)
+    for host in candidates:
+        builder.state(host, at=4, candidate_epoch=2)
+    if is_elected:
+        builder.elect("n3", epoch=3, at=15, voters="n3 n4 n5")
+    outage = next(finding for finding in builder.check(tmp_path).violations if finding.code == "no-leader")
+    assert ("learners = " in outage.advice) == is_advised

@@ -169,15 +169,17 @@ def report_violation(
         f"({_ending(table, wait)}; {wait.describe_deadline()}; from op {edges[0]}): {roles}"
     )
     ops = [*edges, *(report.index for host in members if (report := table.report_at(host, time)))]
+    was_elected = _was_elected(table, wait)
     numbers: dict[str, Any] = {
         "brief_leaders": collapsed or None,
         "leaders": len(leading) or None,
-        "recovered_s": seconds(wait.until) if _was_elected(table, wait) else None,
+        "recovered_s": seconds(wait.until) if was_elected else None,
     }
     # A server that has not changed its state since its restart may only be loading its data.
     loading = [host for host in members if not leading and _is_unchanged_since_restart(table, host, time)]
     advice = wording.boot_advice(table, loading) if loading and not table.run.replication else ""
-    advice = advice or undeclared_roles.advice_on_missing_leader(table, members, time) or ""
+    if not advice and not was_elected:  # members that elected a leader in the end were a quorum all along
+        advice = undeclared_roles.advice_on_missing_leader(table, members, time) or ""
     numbers.update(failover)
     if failover.get("eligible") == 0 and table.run.replication:
         advice = f"To allow a failover, remove {table.run.replication.ineligible_name} from at least one replica"

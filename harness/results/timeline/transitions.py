@@ -147,7 +147,7 @@ def _reported(host: str, op: Op, fields: dict[str, Any]) -> ServerTransition:
         granted=state.granted,
         vote=fields.get("vote"),
         evidence=msgspec.json.encode(evidence).decode() if evidence else "",
-        candidate_epoch=_candidate_epoch(state, fields.get("candidate_epoch")),
+        candidate_epoch=_candidate_epoch(state),
         deposed_by=_higher_epoch(fields.get("deposed_by")),
         epoch_inferred=bool(state.epoch_inferred),
         assumed=bool(state.assumed),
@@ -156,13 +156,13 @@ def _reported(host: str, op: Op, fields: dict[str, Any]) -> ServerTransition:
     )
 
 
-def _candidate_epoch(state: State, stated: object) -> int | None:
-    """Returns the epoch in which a server asks for votes, as `stated` or else from its vote for itself, or None.
+def _candidate_epoch(state: State) -> int | None:
+    """Returns the epoch in which a server asks for votes, as it reports it or else from its vote for itself, or None.
 
     In a system with phases, only a leader grants itself an epoch, so nothing is inferred there.
     """
-    if type(stated) is int:
-        return stated
+    if type(state.candidate_epoch) is int:
+        return state.candidate_epoch
     campaigns = state.role == "LOOKING" and state.phase is None
     return state.granted.epoch if campaigns and state.granted and state.granted.to == state.sid else None
 
