@@ -33,11 +33,15 @@ class KnownFinding(NamedTuple):
     """A mistake in the user's program that has the same symptom."""
     other_guarantee: str = ""
     """The violated guarantee that shows the bug, if it is not that of the worst violation."""
+    workaround: str = ""
+    """A sentence that says how to avoid the bug without a fix."""
 
     @property
     def sentence(self) -> str:
         """The text that tells the reader about the known bug and its fix."""
         fix = f"Release {self.fixed_in} fixes it." if self.fixed_in else "There is no known fix."
+        if self.workaround:
+            fix += f" {self.workaround}"
         if self.other_guarantee:
             subject = f"The {self.other_guarantee} violation looks"
         elif self.has_violation:

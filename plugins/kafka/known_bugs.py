@@ -182,6 +182,7 @@ BUGS = (
         "Kafka loses writes when its last in-sync replica loses power after the others crashed",
         last_known_leader_truncates_the_others,
         url=ELR_DOCS,
+        workaround="To avoid it, set log.flush.interval.messages=1.",
     ),
     KnownBug("kraft", "Kafka's active controller commits nothing after its clock steps back", leader_keeps_lingering),
 )

@@ -18,7 +18,15 @@ class KnownBugAdvisor(Advisor):
             return None
         finding, violation = match
         fixed_in = finding.fix_for(finding.version_in(timeline))
-        known = KnownFinding(finding.title, fixed_in, finding.url, finding.page, violation is not None, finding.unless)
+        known = KnownFinding(
+            finding.title,
+            fixed_in,
+            finding.url,
+            finding.page,
+            has_violation=violation is not None,
+            unless=finding.unless,
+            workaround=finding.workaround,
+        )
         if violation is None or violation.guarantee == verdict.worst_first[0].guarantee:
             return known
         # A system may have several bugs, and the fix for this one need not end the worst violation.

@@ -36,6 +36,8 @@ JUST_AFTER_NS = 3 * 10**9
 """Maximum time between the end of a partition and the start of a wait that it has caused."""
 JOURNAL_COMMIT_NS = 5 * 10**9
 """ext4 makes a rename durable within this time, even if nobody syncs the directory."""
+MISSED_TERMS_MIN = 3
+"""A voter that starts none of this many failed elections in a row must have had its election timer reset by them."""
 
 _EOF_AT_STARTUP = "EOFException in loading the database"
 _GAP_IN_LOG = ("skips past expected index", "but last log index is")
@@ -288,6 +290,29 @@ def _swap_behind(two_leaders: ViolationRecord, run: SignatureEvidence) -> Inject
         if fault.parameters.get("address") == "swap" and are_confused:
             return fault
     return None
+
+
+def rejected_candidates_reset_timer(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the only server that could win an election was kept from starting one by the others' attempts.
+
+    The history has no rejected votes. It shows a bare majority, so that a candidate needs every vote, and a server that
+    let several elections fail before it started one. The term of its own election proves that it had heard of them.
+    """
+    is_bare_majority = len(violation.servers) == len(run.timeline.voters_at(violation.time)) // 2 + 1
+    if violation.code != "no-leader" or not is_bare_majority or violation.since is None or violation.until is None:
+        return False
+    terms = {
+        host: {state.candidate_epoch for state in run.timeline.between(host, violation.since, violation.until)}
+        for host in violation.servers
+    }
+    started = set().union(*terms.values())
+    for host, own_terms in terms.items():
+        if run.has_restarted(host, violation.since + SLACK_NS, violation.until):
+            continue
+        for term in filter(None, own_terms):
+            if set(range(term - MISSED_TERMS_MIN, term)) <= started - own_terms:
+                return True
+    return False
 
 
 def logs_out_of_order(run: SignatureEvidence) -> bool:

@@ -49,6 +49,8 @@ class KnownBug:
     """
     in_errors: Callable[[SignatureEvidence], bool] | None = None
     """Tests whether the bug shows in the logged errors of a run that violated no guarantee."""
+    workaround: str = ""
+    """A sentence that says how to avoid the bug without a fix. We must have tried it."""
 
     def was_tested(self, verdict: Verdict, timeline: Timeline) -> bool:
         """Returns True if the run tested the software that has this bug, in whatever release."""
@@ -183,6 +185,13 @@ FINDINGS = (
         signatures.counts_misdelivered_vote,
         ("3.4.32", "3.5.14"),
         "https://github.com/etcd-io/etcd/pull/17078",
+    ),
+    KnownBug(
+        "etcd",
+        "Without pre-vote, outdated members delay etcd's election",
+        signatures.rejected_candidates_reset_timer,
+        url="https://github.com/etcd-io/raft/pull/167",
+        workaround="To avoid it, start etcd with --pre-vote.",
     ),
     KnownBug("nats", "NATS 2.9.10 elects two leaders in a term", signatures.votes_before_storing, ("2.10.12",)),
     KnownBug(

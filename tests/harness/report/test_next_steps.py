@@ -64,6 +64,7 @@ def commands_of(folder: Path) -> list[str]:
         ("empty-log", "empty transaction log", "3.9.3"),
         ("backoff", "after a long partition", ""),
         ("etcd-backoff", "dead connections", ""),
+        ("etcd-outdated-candidates", "outdated members", ""),
         ("out-of-order", "out of order", "3.9.3"),
         ("two-removals", "removes its followers", ""),
         ("nomad-handover", "interrupted leadership transfer", ""),

@@ -79,6 +79,12 @@ def leaders_stay(run: SignatureEvidence) -> None:
         leadership.ended_by = None
 
 
+def every_server_campaigns_in_every_term(run: SignatureEvidence) -> None:
+    for own in run.timeline.transitions.values():
+        for term, state in enumerate(own):
+            state.candidate_epoch = term
+
+
 OTHER_CAUSES: dict[str, dict[str, Change]] = {
     "stale-zxid": {
         "the writes were lost long after that election": later_writes_are_lost,
@@ -114,6 +120,12 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
         "the servers got fresh addresses": fault("f59", parameters={"address": "fresh"}),
         "a server whose name was right won the term too": violations("two-leaders", servers=["n1", "n2"]),
         "the two leaders came long after the swap": violations("two-leaders", time=30 * SECOND_NS),
+    },
+    "etcd-outdated-candidates": {
+        "the majority had a vote to spare": violations("no-leader", servers=["n2", "n3", "n4", "n5"]),
+        "each server kept starting elections, as if no votes arrived": every_server_campaigns_in_every_term,
+        "n5 hung, and never started an election": states("n5", 13, 29, candidate_epoch=None),
+        "n5 had restarted": restart("n5", 19),
     },
     "out-of-order": {
         "another server failed to synchronize": error("syncWithLeader", hosts=["n1"]),
