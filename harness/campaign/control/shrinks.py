@@ -15,6 +15,7 @@ from onethrone.harness.campaign.planning.time_limits import (
 from onethrone.harness.campaign.workers import Worker, labs_in_use
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import exit_reason, stop_orphans
+from onethrone.harness.runs.series.runner import delete_runs_without_violations
 from onethrone.harness.util.formats import durations
 from onethrone.harness.util.process import exit_codes
 
@@ -100,8 +101,11 @@ class ShrinkQueue:
                 self.grant_labs(worker, worker.labs - 1)
 
     def on_exit(self, worker: Worker, job: Job, code: int, why: str) -> None:
-        """Stops any runs that a shrink on hosts left behind, and counts the shrink's result."""
-        stop_orphans(follow_up.shrunk_folder(self._session.folder, job), 0.0)  # a killed shrink leaves its run behind
+        """Cleans up after a shrink on hosts, and counts its result."""
+        search = follow_up.shrunk_folder(self._session.folder, job)
+        stop_orphans(search, 0.0)  # a killed shrink leaves its run behind
+        # Most trial runs pass, and together they can take more space than the rest of the campaign.
+        delete_runs_without_violations(search)
         failed = not why and code not in exit_codes.VERDICTS
         self.count(worker, job, exit_reason(code, self._session.folder_of(job)) if failed else "")
 

@@ -396,6 +396,23 @@ def _with_current_schedule(record: RunRecord) -> RunRecord:
     return record
 
 
+def delete_runs_without_violations(folder: Path) -> None:
+    """Deletes the runs of an idle series that show neither a violation nor an error of Onethrone.
+
+    Their records stay in the journal, so a resumed search does not repeat them. Nothing is deleted if the journal
+    cannot be read.
+    """
+    try:
+        records = _read_records(folder / JOURNAL, "search")
+    except (OSError, UsageError):
+        return
+    for record in records:
+        run = folder.resolve() / record.run
+        is_inside = run.resolve() == run  # the folder may come from anybody, so symlinks are not followed
+        if is_inside and not (record.violated or record.failure):
+            shutil.rmtree(run, ignore_errors=True)
+
+
 def _read_records(file: Path, noun: str) -> list[RunRecord]:
     """Returns the records in a journal. Raises OSError, or UsageError if the journal is corrupt."""
     try:

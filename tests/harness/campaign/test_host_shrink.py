@@ -29,6 +29,7 @@ from onethrone.harness.results import shrink_file
 from onethrone.harness.results.shrink_file import ShrunkOnHosts
 from onethrone.harness.runs.series import lab_grant
 from onethrone.harness.runs.series.child import ChildProcess
+from onethrone.harness.runs.series.record import RunRecord
 
 TARGETS = [{"name": name, "system": "tests.toys.claimant:Claimant"} for name in ("first", "second")]
 PLAN = from_document({"hosts": {"ensembles": ["lab:3"]}, "targets": TARGETS})
@@ -291,3 +292,25 @@ def test_a_skipped_shrink_says_whether_its_share_or_the_campaign_ran_out(
         worker.shared.shrinking_s = spent_s
         assert queue.take(worker, queue.waiting()) is None
         assert why in state.totals.follow_ups["g1"]["shrink"]["message"]
+
+
+def test_a_finished_shrink_keeps_only_the_trial_runs_that_show_something(tmp_path: Path) -> None:
+    controller = Controller(tmp_path, PLAN, SessionClock(300, time.monotonic()), lambda _: None)
+    with contextlib.closing(controller.state) as state:
+        job = fail(state, "first", "epoch-decreased")
+        assert job is not None
+        search = shrunk_folder(tmp_path, job)
+        records = [
+            RunRecord("runs/x/failed", violated=("epochs",)),
+            RunRecord("runs/x/broken", failure="n2 is gone"),
+            RunRecord("runs/x/passed", held=("epochs",)),
+            RunRecord("runs/link/elsewhere", held=("epochs",)),
+        ]
+        (search / "runs").mkdir(parents=True)
+        (tmp_path / "outside").mkdir()
+        (search / "runs/link").symlink_to(tmp_path / "outside")
+        for record in records:
+            (search / record.run).mkdir(parents=True)
+        (search / "tried.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(records))
+        ShrinkQueue(controller._session).on_exit(controller._session.workers[0], job, 0, "")
+    assert [record.run for record in records if not (search / record.run).exists()] == ["runs/x/passed"]
