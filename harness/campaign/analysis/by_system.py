@@ -60,10 +60,14 @@ class Rate(NamedTuple):
         return f"{self.failed:,} of {quantity(self.runs, 'run')} of {in_sentence(system)}{self.qualifier}"
 
 
-def describe_rates(rates: Iterable[Rate]) -> str:
-    """Joins the nonzero rates into text. If some are for shortened timeouts, the others say "with normal timeouts"."""
+def describe_rates(rates: Iterable[Rate], *, has_fast_variant: bool = False) -> str:
+    """Joins the nonzero rates into text, such as "1 of 2 runs with normal timeouts".
+
+    Normal timeouts are named if another rate is for shortened timeouts, or if the system `has_fast_variant`, because
+    the system's total of runs is then higher.
+    """
     nonzero = [rate for rate in rates if rate.failed]
-    normal = " with normal timeouts" if any(rate.qualifier for rate in nonzero) else ""
+    normal = " with normal timeouts" if has_fast_variant or any(rate.qualifier for rate in nonzero) else ""
     return join_with_and([str(rate) if rate.qualifier else f"{rate}{normal}" for rate in nonzero])
 
 
@@ -141,7 +145,7 @@ class SystemFailure(NamedTuple):
     @property
     def rate(self) -> str:
         """How often the failure occurred, as text such as "2 of 30 runs"."""
-        return describe_rates(self.rates)
+        return describe_rates(self.rates, has_fast_variant=len(self.targets) > 1)
 
     @property
     def runs(self) -> int:
@@ -530,9 +534,10 @@ def describe_failures(failures: list[SystemFailure], completed: int, speedup: fl
 
 
 def describe_passed(runs: RunList) -> str:
-    """Says that these runs had no violations, and how many of them had warnings."""
+    """Says that these runs had no violations, how many of them had warnings, and which."""
     if runs.warnings:
-        return f"No violations were found, but {quantity(runs.any_with_warnings, 'run')} had warnings."
+        codes = ", ".join(sorted(runs.warnings))
+        return f"No violations were found, but {quantity(runs.any_with_warnings, 'run')} had warnings ({codes})."
     return "No violations were found."
 
 

@@ -21,11 +21,12 @@ from onethrone.harness.campaign.analysis.results import read as read_results
 from onethrone.harness.campaign.analysis.totals import Totals, read_totals
 from onethrone.harness.campaign.jobs.coverage import Coverage, Histogram
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.jobs.warning_counts import WarningCount
 from onethrone.harness.campaign.journal import CampaignJournal
 from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
 from onethrone.harness.campaign.planning.plan import Target
 from tests.checker.history_builder import HistoryBuilder
-from tests.support.campaign_folders import counted_campaign, failing, saved_in
+from tests.support.campaign_folders import WITH_FAST_VARIANTS, counted_campaign, failing, run_of_target, saved_in
 from tests.support.outputs import command, texts
 from tests.support.paths import HISTORIES
 
@@ -293,3 +294,18 @@ def test_a_journal_cannot_lead_the_report_out_of_its_campaign(campaign: Path) ->
     (campaign / "away").symlink_to(campaign.parent)
     folders = ["runs/h00001", "..", "away", str(campaign / "runs"), "runs/gone", "\0"]
     assert [kept(campaign, folder) for folder in folders] == ["runs/h00001", "", "", "", "", ""]
+
+
+def test_a_rate_that_leaves_out_the_runs_with_shortened_timeouts_says_so(tmp_path: Path) -> None:
+    failed, fast = run_of_target("etcd", "no-leader"), run_of_target("etcd-fast")
+    mixed = counted_campaign(tmp_path / "mixed", WITH_FAST_VARIANTS, failed, fast)
+    normal = counted_campaign(tmp_path / "normal", TARGETS[:1], failed)
+    rates = [read_results(folder).verdict.failures[0].rate for folder in (mixed, normal)]
+    assert rates == ["1 of 1 run with normal timeouts", "1 of 1 run"]
+
+
+def test_the_row_of_a_system_that_passed_names_its_warnings(tmp_path: Path) -> None:
+    target, outcome = run_of_target("etcd")
+    outcome.warnings = {"lost-write": WarningCount(1, "Lost 3 of 90 acknowledged writes.")}
+    (system, *_) = read_results(counted_campaign(tmp_path / "night", TARGETS[:1], (target, outcome))).verdict.systems
+    assert system.outcome == "No violations were found, but 1 run had warnings (lost-write)."
