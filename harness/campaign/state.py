@@ -21,7 +21,7 @@ from onethrone.checker import catalog
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import host_shrink, journal, retention
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp, GroupKey
-from onethrone.harness.campaign.analysis.failure_order import is_known_bug
+from onethrone.harness.campaign.analysis.failure_order import known_bug
 from onethrone.harness.campaign.analysis.related_groups import companions
 from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.totals import PendingJob, Totals, read_totals
@@ -325,7 +325,7 @@ class CampaignState:
         if others := companions(group, self.totals.groups.values()):
             self._log(f"{group.id}  another symptom of {others[0].id}: {impact}")
         else:
-            news = "known bug" if is_known_bug(group.failure) else "new failure"
+            news = "new failure" if known_bug(group.failure) is None else "known bug"
             progress.current().announce(f"{group.id}  {news} in {group.target}{planted}: {impact}")
         run, signature = group.failure.folder, group.failure.signature
         # The simulator checks only the core's guarantees.

@@ -1,6 +1,6 @@
 """Groups a campaign's failed runs by their signatures, and describes the replays and shrinks of a group.
 
-A run that looks like a known bug never shares a group with a run that does not, or it would hide a new failure.
+A run that looks like a known bug shares a group only with runs that look like the same bug, or it would hide them.
 Groups are numbered in the order of their first runs, so "g1" keeps its name while the campaign goes on.
 `related_groups` decides which groups are the same failure.
 """
@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.analysis.failure_order import is_known_bug
+from onethrone.harness.campaign.analysis.failure_order import known_bug
 from onethrone.harness.campaign.analysis.run_list import CampaignRun
 from onethrone.harness.campaign.jobs.coverage import add_counts
 from onethrone.harness.campaign.jobs.outcome import Failure, Signature
@@ -29,12 +29,12 @@ class GroupKey(NamedTuple):
     """What all failed runs of a group have in common."""
 
     signature: Signature
-    is_known_bug: bool
+    known_bug: str | None
 
     @classmethod
     def of(cls, failure: Failure) -> GroupKey:
         """Returns the key of the group that a failed run belongs to."""
-        return cls(failure.signature, is_known_bug(failure))
+        return cls(failure.signature, known_bug(failure))
 
 
 class Occurrences(msgspec.Struct):

@@ -39,12 +39,16 @@ class Familiarity(NamedTuple):
 
 def familiarity(failure: Failure, *, is_still_failing: bool = False) -> Familiarity:
     """Returns why a failed run is no news. `is_still_failing` says whether the last campaign had the same failure."""
-    return Familiarity(failure.signature.expected, bool(failure.signature.bug), is_known_bug(failure), is_still_failing)
+    is_known_bug = known_bug(failure) is not None
+    return Familiarity(failure.signature.expected, bool(failure.signature.bug), is_known_bug, is_still_failing)
 
 
-def is_known_bug(failure: Failure) -> bool:
-    """Returns True if a known bug explains the run's worst violation. Explaining a lesser one must not hide it."""
-    return failure.known_guarantee == _worst_guarantee(failure)
+def known_bug(failure: Failure) -> str | None:
+    """Returns the title of the known bug that explains the run's worst violation, or None.
+
+    A bug that explains only a lesser violation must not hide the worst.
+    """
+    return failure.known_title if failure.known_guarantee == _worst_guarantee(failure) else None
 
 
 def badness(failure: Failure) -> tuple[int, ...]:

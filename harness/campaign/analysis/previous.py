@@ -4,7 +4,7 @@
 2.  The predecessor is the latest earlier campaign that has ended, can be read, and has a passed or failed run of one of
     the same systems. It is only read, never written to.
 3.  A failure is identified by two codes: its most frequent first violation, and its worst impact. It is new unless both
-    occurred in the predecessor. Expected failures do not count, and a known bug counts only for another known bug.
+    occurred in the predecessor. Expected failures do not count, and a known bug counts only for the same bug.
 4.  An earlier failure is gone if neither code occurred now, although its cause was tried again often enough (`retest`).
     Otherwise it was only not seen. It is neither if a code occurred as a warning, or still awaits its confirmation.
 """
@@ -22,6 +22,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.analysis import by_system
 from onethrone.harness.campaign.analysis.by_system import SystemFailure
+from onethrone.harness.campaign.analysis.failure_order import known_bug
 from onethrone.harness.campaign.analysis.retest import Exposure, Retest, cause_of, retest
 from onethrone.harness.campaign.analysis.totals import Totals, quantity, read_totals
 from onethrone.harness.campaign.planning import plan as plans
@@ -139,9 +140,10 @@ def changes(campaign: SavedCampaign) -> Changes | None:
     shared, result = [system for system in now if system in before], Changes(earlier, [], [], [], [])
     for system in shared:
         (old_targets, old), (targets, current) = before[system], now[system]
-        unrecognized = [failure for failure in old if not failure.familiarity.is_known_bug]
         for failure in current:
-            if _identifying_codes(failure) <= _codes(old if failure.familiarity.is_known_bug else unrecognized):
+            # The earlier campaign may not have recognized the bug yet.
+            comparable = [each for each in old if known_bug(each.worst) in (None, known_bug(failure.worst))]
+            if _identifying_codes(failure) <= _codes(comparable):
                 result.still_there.append(failure)
             else:
                 result.new.append(failure)

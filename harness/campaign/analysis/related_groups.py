@@ -11,7 +11,7 @@ two bugs may occur in one run. The rules:
 3.  A failure is one group plus the groups that are directly related to it. Chains do not count, because two bugs may
     have the same symptom. The group whose violation most often comes first is picked first, as it is closest to a
     cause.
-4.  The failures of two services are never related. Nor are a known bug and a failure that does not look like one.
+4.  The failures of two services are never related. Nor are a known bug and a failure that does not look like it.
 
     g1  double-vote, then lost-write       one failure
     g2  lost-write
@@ -30,7 +30,7 @@ from msgspec.structs import replace
 
 from onethrone.checker import catalog
 from onethrone.harness.campaign.analysis.failure_groups import FailureGroup, FollowUp, Occurrences
-from onethrone.harness.campaign.analysis.failure_order import is_known_bug
+from onethrone.harness.campaign.analysis.failure_order import known_bug
 from onethrone.harness.campaign.jobs.outcome import Failure
 from onethrone.nemesis.faults import FAULT_TYPES
 
@@ -53,7 +53,7 @@ def failures_among(groups: Iterable[FailureGroup], targets: Collection[str]) -> 
             is_usual
             and len(services) <= 1
             and one.failure.signature.bug == other.failure.signature.bug
-            and is_known_bug(one.failure) == is_known_bug(other.failure)
+            and known_bug(one.failure) == known_bug(other.failure)
             and not _need_different_faults(one, other)
         )
 

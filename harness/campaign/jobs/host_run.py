@@ -247,7 +247,8 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, outcome: JobOutcome, *, h
         if outcome.failure and job.probes:
             outcome.failure.probe = coverage.failed_probe(Timeline.of(read(run)).faults.values(), verdict.violations[0])
     if outcome.failure:
-        outcome.failure.known_guarantee = next(iter(known_violations(run, verdict)), "")
+        worst_known = next(iter(known_violations(run, verdict).items()), ("", ""))
+        outcome.failure.known_guarantee, outcome.failure.known_title = worst_known
     if not (run / "results.json").exists():
         with warn_on_error(f"{run}: cannot write results.json"):
             verdict_file.write(verdict, run / "results.json")

@@ -85,6 +85,8 @@ class Failure(msgspec.Struct, omit_defaults=True):
     words: Vocabulary = ZAB
     known_guarantee: str = ""
     """The violated guarantee in which an advisor recognized a known bug, if any (`harness.report.advisors`)."""
+    known_title: str = ""
+    """The title of that bug."""
     probe: str = ""
     """The probe that the run was in when it failed (`coverage.failed_probe`), if any. It need not be the cause."""
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.campaign.analysis import results
-from onethrone.harness.campaign.analysis.failure_order import is_known_bug
+from onethrone.harness.campaign.analysis.failure_order import known_bug
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
 from onethrone.harness.campaign.state import CampaignState
@@ -29,11 +29,11 @@ from tests.support.paths import HISTORIES, RECORDED
 pytestmark = pytest.mark.needs_plugins
 
 
-def known(guarantee: str, target: str, *codes: str) -> tuple[str, JobOutcome]:
+def known(guarantee: str, target: str, *codes: str, title: str = "A bug") -> tuple[str, JobOutcome]:
     """A failed run in which the violation of this guarantee looks like a known bug."""
     _, run = run_of_target(target, *codes)
     assert run.failure is not None
-    run.failure.known_guarantee = guarantee
+    run.failure.known_guarantee, run.failure.known_title = guarantee, title
     return target, run
 
 
@@ -74,6 +74,13 @@ def test_a_new_failure_is_apart_from_a_known_bug_with_the_same_code(tmp_path: Pa
     assert [(each.id, each.runs, each.is_still_failing) for each in failures] == [("g2", 1, False), ("g1", 2, True)]
 
 
+def test_two_known_bugs_with_the_same_code_are_two_failures(tmp_path: Path) -> None:
+    full_disk, failed_sync = (known("durability", "pysyncobj", "lost-write", title=title) for title in ("A", "B"))
+    campaign(tmp_path, 1, full_disk)
+    failures = results.read(campaign(tmp_path, 2, full_disk, failed_sync, full_disk)).verdict.failures
+    assert [(each.id, each.runs, each.is_still_failing) for each in failures] == [("g2", 1, False), ("g1", 2, True)]
+
+
 def test_a_known_bug_is_not_new_because_the_last_campaign_did_not_recognize_it(tmp_path: Path) -> None:
     campaign(tmp_path, 1, run_of_target("pysyncobj", "lost-write"))
     (failure,) = results.read(campaign(tmp_path, 2, known("durability", "pysyncobj", "lost-write"))).verdict.failures
@@ -88,4 +95,5 @@ def test_a_failed_run_records_whether_it_looks_like_a_known_bug(tmp_path: Path) 
     ]
     with contextlib.closing(CampaignState(fake_campaign(tmp_path / "n"), PLAN_OF_ONE, lambda _: None)) as state:
         failures = [finish_run(state, first_run(state), history).failure for history in histories]
-    assert [failure and is_known_bug(failure) for failure in failures] == [True, False]
+    titles = [known_bug(failure) for failure in failures if failure]
+    assert titles == ["pysyncobj forgets its term on restart, and loses acknowledged writes", None]
