@@ -45,6 +45,8 @@ _JETSTREAM_DISABLED = "JetStream out of resources, will be DISABLED"
 _FAILURE_MODE = "entering failure mode"
 _PARTIAL_RECORD = "Last transaction was partial"
 _DIGEST_MISMATCH = "digest mismatch"
+_FAILED_SYNC_WITH_LEADER = "NullPointerException in Learner.syncWithLeader"
+_OUT_OF_ORDER_AT_STARTUP = "out of order in the log at a start"
 _TWO_LEADERS = ("two-leaders", "epoch-reused")
 
 
@@ -321,10 +323,26 @@ def logs_out_of_order(run: SignatureEvidence) -> bool:
     return any(
         disorder.hosts[0] in failure.hosts and failure.time <= disorder.time
         for failure in errors
-        if failure.signature == "NullPointerException in Learner.syncWithLeader"
+        if failure.signature == _FAILED_SYNC_WITH_LEADER
         for disorder in errors
         if "out of order" in disorder.signature
     )
+
+
+def replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if each server that lacks the writes has corrupted its data by replaying an out-of-order log."""
+
+    def is_corrupted(host: str) -> bool:
+        failed_syncs = run.timeline.logged_at(host, _FAILED_SYNC_WITH_LEADER)
+        mismatches = run.timeline.logged_at(host, _DIGEST_MISMATCH)
+        return any(
+            any(failed < replayed for failed in failed_syncs)
+            and any(abs(mismatch - replayed) <= SLACK_NS for mismatch in mismatches)
+            for replayed in run.timeline.logged_at(host, _OUT_OF_ORDER_AT_STARTUP)
+            if replayed <= violation.time
+        )
+
+    return violation.code == "lost-write" and bool(violation.servers) and all(map(is_corrupted, violation.servers))
 
 
 def partial_record_hides_writes(violation: ViolationRecord, run: SignatureEvidence) -> bool:

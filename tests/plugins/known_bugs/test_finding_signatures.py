@@ -131,6 +131,10 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
         "another server failed to synchronize": error("syncWithLeader", hosts=["n1"]),
         "the synchronization failed afterward": error("syncWithLeader", time=70 * SECOND_NS),
     },
+    "out-of-order-replayed": {
+        "a server that never replayed such a log lacks the writes too": violations("lost-write", servers=["n1", "n2"]),
+        "the writes were missing before the replay": violations("lost-write", time=40 * SECOND_NS),
+    },
     "nats-votes": {"no leader had stepped down": leaders_stay},
     "forgets-term": {"the terms fell without a restart": no_restarts},
     "two-removals": {
