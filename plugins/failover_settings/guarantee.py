@@ -80,15 +80,17 @@ class SettingFindings:
         uncertainty: Reason | None = None,
         is_inferred: bool = False,
         confirm_with: str | None = None,
+        advice: str | None = None,
         **numbers: float | None,
     ) -> None:
         """Records that the setting did not work. If its value `is_inferred`, that is only a warning.
 
-        `confirm_with` names the settings that would confirm the value. The other arguments are as for `Findings.add`
-        and `Findings.append`.
+        `confirm_with` names the settings that would confirm the value. `advice` replaces the usual advice for this
+        `kind`, if the history shows the cause. The other arguments are as for `Findings.add` and `Findings.append`.
         """
         finding = self._findings.new(kind, f"{self.name} did not work: {message}", ops, servers, time, **numbers)
-        finding.setting, finding.leader, finding.advice = self.name, servers[0], _ADVICE[kind.code].format(self.name)
+        finding.setting, finding.leader = self.name, servers[0]
+        finding.advice = advice or _ADVICE[kind.code].format(self.name)
         if is_inferred and confirm_with:
             finding.advice = (
                 f"This setting was only inferred. To confirm it, add {confirm_with} to [settings] in a system file"
@@ -514,9 +516,27 @@ def _report_if_overdue(table: Table, findings: SettingFindings, host: str, repla
             wait.overdue_at,
             rests_on=("absence",),
             uncertainty=uncertainty,
+            advice=_advice_for_reused_epoch(table, host, replaced_at, wait.overdue_at),
             duration_s=seconds(wait.until - wait.since),
         )
         findings.recorded[-1].gap = wait.record()
+
+
+def _advice_for_reused_epoch(table: Table, host: str, replaced_at: int, overdue_at: int) -> str | None:
+    """Returns advice if the primary that `host` did not follow has an epoch in which `host` had been primary too.
+
+    No rewind is even tried then, so the usual advice to look for its error would lead nowhere.
+    """
+    assert table.run.replication is not None
+    primary = replicas.primaries(table).at(overdue_at)
+    primarys_epochs = _epochs_led(table, primary, overdue_at, overdue_at + replicas.POLL_NS)
+    reused = _epochs_led(table, host, -FOREVER, replaced_at) & primarys_epochs
+    if not reused:
+        return None
+    epoch = f"{table.run.words.epoch} {max(reused)}"
+    cause = f"{host} and {primary} both became primary in {epoch}, so {host} may see no need to rewind"
+    setting = table.run.replication.epoch_setting
+    return f"{cause}. To prevent that, configure {setting}" if setting else cause
 
 
 # ---- the declaration -------------------------------------------------------------------------------------------------

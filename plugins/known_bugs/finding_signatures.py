@@ -559,6 +559,26 @@ def stays_in_failure_mode(violation: ViolationRecord, run: SignatureEvidence) ->
     return _stays_out_since(_FAILURE_MODE, violation, run)
 
 
+# ---- Patroni ---------------------------------------------------------------------------------------------------------
+
+
+def reuses_timeline(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server never followed the primary, whose timeline ID it had from an earlier primary."""
+    if violation.code not in ("not-rewound", "not-following"):
+        return False
+    replica = violation.servers[0]
+    for earlier, current in permutations(run.timeline.leaderships, 2):
+        is_reused = earlier.epoch is not None and earlier.epoch == current.epoch and earlier.host != current.host
+        if not (is_reused and earlier.since < current.since <= violation.time <= run.timeline.until(current)):
+            continue
+        before = run.timeline.between(replica, earlier.since, run.timeline.until(earlier))
+        after = run.timeline.between(replica, current.since, violation.time)
+        has_timeline = replica == earlier.host or any(state.role == "FOLLOWING" for state in before)
+        if has_timeline and not any(state.role == "FOLLOWING" for state in after):
+            return True
+    return False
+
+
 # ---- Redis -----------------------------------------------------------------------------------------------------------
 
 

@@ -226,6 +226,13 @@ FINDINGS = (
     ),
     KnownBug("ovsdb", "ovsdb cannot restart after its disk was full", signatures.full_disk_leaves_gap),
     KnownBug("ovsdb", "ovsdb stays in failure mode after its disk was full", signatures.stays_in_failure_mode),
+    KnownBug(
+        "patroni",
+        "Patroni reuses a timeline ID, and replicas never recover",
+        signatures.reuses_timeline,
+        url="https://github.com/patroni/patroni/issues/1251",
+        workaround="To avoid it, set check_timeline to true.",
+    ),
     *(
         KnownBug(system, "Redis refuses all writes after one failed sync", signatures.refuses_writes_after_failed_sync)
         for system in ("redis-cluster", "redis-sentinel")

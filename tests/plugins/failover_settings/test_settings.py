@@ -165,12 +165,21 @@ def test_a_diverged_primary_is_rewound(kept: int, rejoins: bool, end: int, expec
 
 def diverged_primary(new_timeline: int = 3) -> PrimaryHistoryBuilder:
     """n1 acknowledges writes 1 to 9 in timeline 2. n2 replaces it at 14 s, and n1 restarts at 20 s."""
-    builder = PrimaryHistoryBuilder(rewind_setting="use_pg_rewind", **LOCK)
+    builder = PrimaryHistoryBuilder(rewind_setting="use_pg_rewind", epoch_setting="check_timeline", **LOCK)
     builder.add("n1", "info", "state", {"role": "LEADING", "established": True, "epoch": 2}, at=0.9)
     builder.writes("n1", 1, 1, 10)
     builder.kill("n1", 10, 20)
     builder.add("n2", "info", "state", {"role": "LEADING", "established": True, "epoch": new_timeline}, at=14)
     return builder
+
+
+@pytest.mark.parametrize(("new_timeline", "advice"), [(3, "Look for the rewind's error"), (2, "check_timeline")])
+def test_the_advice_for_a_missing_rewind_depends_on_whether_the_timeline_was_reused(
+    new_timeline: int, advice: str, tmp_path: Path
+) -> None:
+    verdict = diverged_primary(new_timeline).finish(n2=[[1, 7]]).check(tmp_path)
+    (violation,) = (one for one in verdict.violations if one.code == "not-rewound")
+    assert advice in (violation.advice or "")
 
 
 @pytest.mark.parametrize(("new_timeline", "expected"), [(3, WORKED), (2, UNTESTED)])

@@ -22,8 +22,9 @@ from onethrone.harness.report.next_steps import known_finding
 from onethrone.harness.results.timeline.membership import RecordedChange
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
-from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence
+from onethrone.plugins.known_bugs.finding_signatures import SignatureEvidence, reuses_timeline
 from tests.checker.history_builder import SETTINGS, HistoryBuilder, partition
+from tests.checker.primary_builder import LOCK, PrimaryHistoryBuilder
 from tests.plugins.known_bugs.changes import SECOND_NS, Change, fault, title_of, update, violations
 from tests.support.paths import RECORDED
 
@@ -392,6 +393,31 @@ def test_redis_refuses_writes_only_after_the_primarys_own_sync_failed(
     if restarts:
         restart("n3", 17)(run)
     assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(
+    ("replica", "new_timeline", "has_followed", "is_known"),
+    [
+        pytest.param("n1", 2, False, True, id="the old primary"),
+        pytest.param("n3", 2, False, True, id="a replica of the old primary"),
+        pytest.param("n1", 3, False, False, id="a new timeline ID"),
+        pytest.param("n1", 2, True, False, id="it had already followed the new primary"),
+        pytest.param("n4", 2, False, False, id="it never had that timeline"),
+    ],
+)
+def test_a_replica_is_stuck_on_a_reused_timeline_only_if_it_had_that_timeline(
+    replica: str, new_timeline: int, has_followed: bool, is_known: bool, tmp_path: Path
+) -> None:
+    builder = PrimaryHistoryBuilder(run={"ensemble": {"n3": {"sid": 3}, "n4": {"sid": 4}}}, **LOCK)
+    builder.add("n1", "info", "state", {"role": "LEADING", "established": True, "epoch": 2}, at=0.9)
+    builder.streams("n3", "n1", 2)
+    builder.kill("n1", 10, 20)
+    builder.add("n2", "info", "state", {"role": "LEADING", "established": True, "epoch": new_timeline}, at=14)
+    if has_followed:
+        builder.streams(replica, "n2", 21)
+    run = written(builder.finish(), tmp_path)
+    violation = ViolationRecord("convergence", "", [1, 2], [replica], [], 50 * SECOND_NS, code="not-following")
+    assert reuses_timeline(violation, run) == is_known
 
 
 @pytest.mark.slow
