@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.analysis.by_system import describe_failures
 from onethrone.harness.campaign.analysis.failure_order import known_bug
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.outputs import markdown, report, terminal, webhook
@@ -79,6 +80,17 @@ def test_two_known_bugs_with_the_same_code_are_two_failures(tmp_path: Path) -> N
     campaign(tmp_path, 1, full_disk)
     failures = results.read(campaign(tmp_path, 2, full_disk, failed_sync, full_disk)).verdict.failures
     assert [(each.id, each.runs, each.is_still_failing) for each in failures] == [("g2", 1, False), ("g1", 2, True)]
+
+
+@pytest.mark.parametrize(
+    ("code", "ending"), [("lost-write", "lost in 2 runs."), ("no-leader", "in 1 run. It also had 1 other failure.")]
+)
+def test_a_systems_row_counts_each_failure_once(code: str, ending: str, tmp_path: Path) -> None:
+    guarantee = "durability" if code == "lost-write" else "convergence"
+    runs = known("durability", "pysyncobj", "lost-write", title="A"), known(guarantee, "pysyncobj", code, title="B")
+    failures = results.read(campaign(tmp_path, 1, *runs)).verdict.failures
+    assert len(failures) == 2
+    assert describe_failures(list(failures), completed=2).endswith(ending)
 
 
 def test_a_known_bug_is_not_new_because_the_last_campaign_did_not_recognize_it(tmp_path: Path) -> None:
