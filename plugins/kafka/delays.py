@@ -1,11 +1,12 @@
 """Allowances for the delays that Kafka's settings ask for, each only for the faults that can cause that delay.
 
-The deadlines in the system files cover a plain failover. Three things can take much longer:
+The deadlines in the system files cover a plain failover and a plain boot. Four things can take much longer:
 
     isr-shrink        With acks=all, a write waits for every in-sync replica. A follower that cannot fetch, but still
                       sends heartbeats, stays in sync for up to 1.5 times replica.lag.time.max.ms.
     no-controller     Only a controller can remove a follower from the in-sync replicas. Without one, writes wait.
     dead-connection   A request whose packets were dropped ends only with its timeout, even if the fault ends sooner.
+    no-registration   A broker opens its port only once it has registered with a controller.
 
     partition      |=========|
     no writes      |----------------------------|
@@ -21,6 +22,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from onethrone.checker.deadlines.boots import BootGap
 from onethrone.checker.deadlines.interface import GapRule
 from onethrone.checker.deadlines.majority import MajorityGap
 from onethrone.checker.deadlines.writes import WriteGap
@@ -173,6 +175,13 @@ def _dead_connections(table: Table, view: View) -> Intervals:
     return Intervals(waits)
 
 
+def _cannot_register(table: Table, gap: BootGap) -> Intervals:
+    (host,) = gap.hosts
+    return conditions(table, "sure").where(
+        lambda now: isinstance(now, PrimaryConditions) and host in now.voters and not now.reaches_store(host)
+    )
+
+
 EXTENSIONS = (
     RunKeys(KafkaRunPart),
     GapRule(
@@ -206,5 +215,13 @@ EXTENSIONS = (
         "between two following brokers do not count.",
         allowance=lambda table, _: _dead_connections(table, "sure"),
         uncertainty=lambda table, _: _dead_connections(table, "may"),
+    ),
+    GapRule(
+        name="no-registration",
+        applies_to=BootGap,
+        effect="subtracts",
+        label="while it could not register with a controller",
+        when="In Kafka, the broker cannot reach a quorum of controllers.",
+        allowance=_cannot_register,
     ),
 )

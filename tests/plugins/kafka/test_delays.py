@@ -124,3 +124,24 @@ def test_a_failover_is_not_explained_as_a_lack_of_controllers(tmp_path: Path) ->
     builder.streams("n1", "n2", 51)
     results = builder.finish(100, n2=[[1, 101]]).check(tmp_path).results
     assert "no controller" not in " ".join(gap.describe() for result in results for gap in result.gaps)
+
+
+@pytest.mark.parametrize(
+    ("effects", "until", "is_slow"),
+    [
+        pytest.param(partition("n3", CONTROLLERS), 45, False, id="it is partitioned from the controllers"),
+        pytest.param([{"down": ["d1", "d2"]}], 45, False, id="the controllers have no quorum"),
+        pytest.param(partition("n3", CONTROLLERS), 20, True, id="it is still booting long after the partition"),
+        pytest.param([{"down": ["d1"]}], 45, True, id="the controllers have a quorum"),
+        pytest.param(partition("n3", "n1 n2"), 45, True, id="it is partitioned only from the brokers"),
+    ],
+)
+def test_a_broker_cannot_boot_without_the_controllers(effects: Any, until: int, is_slow: bool, tmp_path: Path) -> None:
+    builder = cluster()
+    builder.hit(effects, 9, until)
+    builder.hit([{"down": ["n3"]}], 10, 11)
+    builder.stopped("n3", 10.01)
+    builder.started("n3", 11.01)
+    builder.streams("n3", "n1", 50)
+    verdict = builder.finish(100).check(tmp_path)
+    assert ("slow-boot" in {reason.code for reason in verdict.inconclusive}) == is_slow
