@@ -44,6 +44,7 @@ _GAP_IN_LOG = ("skips past expected index", "but last log index is")
 _JETSTREAM_DISABLED = "JetStream out of resources, will be DISABLED"
 _FAILURE_MODE = "entering failure mode"
 _PARTIAL_RECORD = "Last transaction was partial"
+_BAD_RECORD_LENGTH = "Unreasonable length"
 _DIGEST_MISMATCH = "digest mismatch"
 _FAILED_SYNC_WITH_LEADER = "NullPointerException in Learner.syncWithLeader"
 _OUT_OF_ORDER_AT_STARTUP = "out of order in the log at a start"
@@ -343,6 +344,15 @@ def replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence)
         )
 
     return violation.code == "lost-write" and bool(violation.servers) and all(map(is_corrupted, violation.servers))
+
+
+def partial_record_breaks_log(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server whose disk was once full cannot start, because it reads a nonsensical record length."""
+    if violation.code != "cannot-start" or _BAD_RECORD_LENGTH not in violation.message:
+        return False
+    host = violation.servers[0]
+    is_damaged = any(host in fault.affected("data") for fault in run.faults)  # a flipped bit causes the same error
+    return not is_damaged and bool(run.disk_faults(host, violation.time, "disk-full"))
 
 
 def partial_record_hides_writes(violation: ViolationRecord, run: SignatureEvidence) -> bool:

@@ -167,6 +167,7 @@ FINDINGS = (
         "https://issues.apache.org/jira/browse/ZOOKEEPER-2332",
         in_errors=signatures.fails_on_empty_log,
     ),
+    KnownBug("zookeeper", "ZooKeeper cannot restart after its disk was full", signatures.partial_record_breaks_log),
     KnownBug("zookeeper", "The election stalls after a long partition", signatures.waits_for_tcp_retry),
     KnownBug(
         "zookeeper",

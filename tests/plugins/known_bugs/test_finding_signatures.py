@@ -262,6 +262,28 @@ def test_ovsdb_has_a_gap_in_its_log_only_after_its_own_disk_was_full(
 
 
 @pytest.mark.parametrize(
+    ("full_host", "damaged_host", "cause", "is_known"),
+    [
+        ("n1", "n2", "Unreasonable length = 257490944", True),
+        ("n2", "n2", "Unreasonable length = 257490944", False),
+        ("n1", "n1", "Unreasonable length = 257490944", False),
+        ("n1", "n2", "No snapshot found", False),
+    ],
+)
+def test_zookeeper_misreads_a_partial_record_only_after_its_own_disk_was_full(
+    full_host: str, damaged_host: str, cause: str, is_known: bool, tmp_path: Path
+) -> None:
+    builder = HistoryBuilder(3, system="zookeeper")
+    builder.elect("n3", epoch=1, at=0.5)
+    builder.fault("f1", "disk-full", [{"disk": [full_host]}], begin=2, end=5)
+    builder.fault("f2", "bitflip", [{"data": [damaged_host]}], begin=6, end=7)
+    run = written(builder, tmp_path)
+    add(run, "no-crash", "cannot-start", ["n1"], 80)
+    violations("cannot-start", message=f"Unable to load database on disk: java.io.IOException: {cause}")(run)
+    assert (title_of(run) is not None) == is_known
+
+
+@pytest.mark.parametrize(
     ("server", "restarts", "is_known"), [("n1", False, True), ("n2", False, False), ("n1", True, False)]
 )
 def test_nats_stays_out_only_on_the_server_that_disabled_jetstream_and_until_it_restarts(
