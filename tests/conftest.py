@@ -71,6 +71,14 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.freeze()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def temporary_folders_of_nested_pytests(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """At exit, pytest deletes the folders of earlier sessions. For a pytest that a test had started, that took 87 s."""
+    with pytest.MonkeyPatch.context() as environment:
+        environment.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path_factory.mktemp("nested")))
+        yield
+
+
 @pytest.fixture(scope="module", autouse=True)
 def consent(request: pytest.FixtureRequest) -> Iterator[None]:
     """Many lab tests reach their hosts through an OpenSSH config of their own: `run --yes-i-own-these-hosts`."""

@@ -47,6 +47,7 @@ class Project:
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST", "ONETH"))}
         environment |= {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PROJECT": str(self.folder)}
+        environment["PYTEST_DEBUG_TEMPROOT"] = os.environ["PYTEST_DEBUG_TEMPROOT"]  # see conftest.py
         command = [
             sys.executable,
             "-m",
