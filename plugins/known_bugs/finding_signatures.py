@@ -330,7 +330,12 @@ def logs_out_of_order(run: SignatureEvidence) -> bool:
     )
 
 
-def replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+def out_of_order_log_loses_writes(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the writes were lost in one of the two ways in which an out-of-order log is misread."""
+    return _replays_log_out_of_order(violation, run) or _leads_without_end_of_log(violation, run)
+
+
+def _replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if each server that lacks the writes has corrupted its data by replaying an out-of-order log."""
 
     def is_corrupted(host: str) -> bool:
@@ -344,6 +349,26 @@ def replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence)
         )
 
     return violation.code == "lost-write" and bool(violation.servers) and all(map(is_corrupted, violation.servers))
+
+
+def _leads_without_end_of_log(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if the next leader after the writes had them only in an out-of-order log, where it missed them.
+
+    It finds them when it replays the whole log at a later start. So it has the writes, and its followers do not.
+    """
+    acknowledged = run.lost_write_times(violation)
+    if not acknowledged or not violation.numbers.get("diverged"):
+        return False
+    successor = next((own for own in run.timeline.leaderships if own.elected > max(acknowledged)), None)
+    if successor is None or successor.host in violation.servers:
+        return False
+    host = successor.host
+    had_broken_log = any(
+        failed < min(acknowledged) and not run.has_restarted(host, failed, successor.elected)
+        for failed in run.timeline.logged_at(host, _FAILED_SYNC_WITH_LEADER)
+    )
+    replays = run.timeline.logged_at(host, _OUT_OF_ORDER_AT_STARTUP)
+    return had_broken_log and any(successor.elected < replayed <= violation.time for replayed in replays)
 
 
 def partial_record_breaks_log(violation: ViolationRecord, run: SignatureEvidence) -> bool:

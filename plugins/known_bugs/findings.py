@@ -172,7 +172,7 @@ FINDINGS = (
     KnownBug(
         "zookeeper",
         "A follower writes its transaction log out of order",
-        signatures.replays_log_out_of_order,
+        signatures.out_of_order_log_loses_writes,
         ("3.9.3",),
         "https://issues.apache.org/jira/browse/ZOOKEEPER-4394",
         in_errors=signatures.logs_out_of_order,

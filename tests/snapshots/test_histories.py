@@ -14,7 +14,13 @@ from tests.snapshots.transcript import (
     stem,
 )
 
-LARGE_HISTORIES = ("nats-votes", "half-quorum", "etcd-outdated-candidates", "out-of-order-replayed")
+LARGE_HISTORIES = (
+    "nats-votes",
+    "half-quorum",
+    "etcd-outdated-candidates",
+    "out-of-order-elected",
+    "out-of-order-replayed",
+)
 """All outputs of these would take several seconds, and hundreds of kilobytes."""
 
 

@@ -66,6 +66,7 @@ def commands_of(folder: Path) -> list[str]:
         ("etcd-backoff", "dead connections", ""),
         ("etcd-outdated-candidates", "outdated members", ""),
         ("out-of-order", "out of order", "3.9.3"),
+        ("out-of-order-elected", "out of order", "3.9.3"),
         ("out-of-order-replayed", "out of order", "3.9.3"),
         ("two-removals", "removes its followers", ""),
         ("nomad-handover", "interrupted leadership transfer", ""),

@@ -132,6 +132,12 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
         "another server failed to synchronize": error("syncWithLeader", hosts=["n1"]),
         "the synchronization failed afterward": error("syncWithLeader", time=70 * SECOND_NS),
     },
+    "out-of-order-elected": {
+        "the next leader lacks the writes too": violations("lost-write", servers=["n1", "n2"]),
+        "it had restarted, and so read its whole log, before it won": restart("n1", 65.5),
+        "it had the writes without a replay": violations("lost-write", time=68 * SECOND_NS),
+        "the writes were lost long after that election": later_writes_are_lost,
+    },
     "out-of-order-replayed": {
         "a server that never replayed such a log lacks the writes too": violations("lost-write", servers=["n1", "n2"]),
         "the writes were missing before the replay": violations("lost-write", time=40 * SECOND_NS),
