@@ -48,6 +48,8 @@ _BAD_RECORD_LENGTH = "Unreasonable length"
 _DIGEST_MISMATCH = "digest mismatch"
 _FAILED_SYNC_WITH_LEADER = "NullPointerException in Learner.syncWithLeader"
 _OUT_OF_ORDER_AT_STARTUP = "out of order in the log at a start"
+_SENDS_SNAPSHOT = "fall back to use snapshot"
+_SYNCHRONIZING = ("FOLLOWING", "synchronization")
 _TWO_LEADERS = ("two-leaders", "epoch-reused")
 
 
@@ -336,19 +338,39 @@ def out_of_order_log_loses_writes(violation: ViolationRecord, run: SignatureEvid
 
 
 def _replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if each server that lacks the writes has corrupted its data by replaying an out-of-order log."""
+    """Returns True if each server that lacks the writes has data that the replay of an out-of-order log corrupted.
+
+    That is the server that replayed the log. If it then leads, its followers can get the same data in a snapshot.
+    """
+    if violation.code != "lost-write" or not violation.servers:
+        return False
+    # The timeline has no times for appends to lists.
+    last_write = max(run.timeline.acknowledged_at(violation.ops), default=0)
+    corrupted_snapshots = [
+        sent
+        for leader in run.timeline.transitions
+        for sent in run.timeline.logged_at(leader, _SENDS_SNAPSHOT)
+        if sent <= violation.time and any(last_write < replayed for replayed in _corrupting_replays(leader, sent, run))
+    ]
 
     def is_corrupted(host: str) -> bool:
-        failed_syncs = run.timeline.logged_at(host, _FAILED_SYNC_WITH_LEADER)
-        mismatches = run.timeline.logged_at(host, _DIGEST_MISMATCH)
-        return any(
-            any(failed < replayed for failed in failed_syncs)
-            and any(abs(mismatch - replayed) <= SLACK_NS for mismatch in mismatches)
-            for replayed in run.timeline.logged_at(host, _OUT_OF_ORDER_AT_STARTUP)
-            if replayed <= violation.time
-        )
+        syncs = [state.time for state in run.states(host) if (state.role, state.phase) == _SYNCHRONIZING]
+        has_received_one = any(abs(sync - sent) <= SLACK_NS for sync in syncs for sent in corrupted_snapshots)
+        return has_received_one or bool(_corrupting_replays(host, violation.time, run))
 
-    return violation.code == "lost-write" and bool(violation.servers) and all(map(is_corrupted, violation.servers))
+    return all(map(is_corrupted, violation.servers))
+
+
+def _corrupting_replays(host: str, until: int, run: SignatureEvidence) -> list[int]:
+    """Returns when a server replayed a log that a failed sync had put out of order, and got a digest mismatch."""
+    failed_syncs = run.timeline.logged_at(host, _FAILED_SYNC_WITH_LEADER)
+    mismatches = run.timeline.logged_at(host, _DIGEST_MISMATCH)
+    return [
+        replayed
+        for replayed in run.timeline.logged_at(host, _OUT_OF_ORDER_AT_STARTUP)
+        if min(failed_syncs, default=math.inf) < replayed <= until
+        and any(abs(mismatch - replayed) <= SLACK_NS for mismatch in mismatches)
+    ]
 
 
 def _leads_without_end_of_log(violation: ViolationRecord, run: SignatureEvidence) -> bool:

@@ -20,6 +20,7 @@ LARGE_HISTORIES = (
     "etcd-outdated-candidates",
     "out-of-order-elected",
     "out-of-order-replayed",
+    "out-of-order-spread",
 )
 """All outputs of these would take several seconds, and hundreds of kilobytes."""
 

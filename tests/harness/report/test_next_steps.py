@@ -68,6 +68,7 @@ def commands_of(folder: Path) -> list[str]:
         ("out-of-order", "out of order", "3.9.3"),
         ("out-of-order-elected", "out of order", "3.9.3"),
         ("out-of-order-replayed", "out of order", "3.9.3"),
+        ("out-of-order-spread", "out of order", "3.9.3"),
         ("two-removals", "removes its followers", ""),
         ("nomad-handover", "interrupted leadership transfer", ""),
         ("hung-sync", "fsync hangs", "3.4.31"),

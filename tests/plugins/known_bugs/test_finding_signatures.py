@@ -58,7 +58,7 @@ def error(signature: str, /, **fields: Any) -> Change:
 
 def later_writes_are_lost(run: SignatureEvidence) -> None:
     """The lost writes are the last ones of the run."""
-    last = [op for op in range(2000) if run.timeline.acknowledged_at([op])][-3:]
+    last = [op for op in range(20_000) if run.timeline.acknowledged_at([op])][-3:]
     violations("lost-write", ops=last)(run)
 
 
@@ -141,6 +141,11 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
     "out-of-order-replayed": {
         "a server that never replayed such a log lacks the writes too": violations("lost-write", servers=["n1", "n2"]),
         "the writes were missing before the replay": violations("lost-write", time=40 * SECOND_NS),
+    },
+    "out-of-order-spread": {
+        "the corrupted server's snapshot went to another server": states("n1", 43, 46, phase="election"),
+        "the writes were acknowledged after the replay": later_writes_are_lost,
+        "the writes were missing before that snapshot": violations("lost-write", time=42 * SECOND_NS),
     },
     "nats-votes": {"no leader had stepped down": leaders_stay},
     "forgets-term": {"the terms fell without a restart": no_restarts},
