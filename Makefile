@@ -158,9 +158,12 @@ pytest-others: $(BYTECODE)
 pytest-snapshots: $(BYTECODE)
 	nice -n 5 $(PYTEST) $(SNAPSHOTS)
 
-# Compiling the tests takes 15 s.  Without this step, every process does that at the same time.  They report any errors.
+# Without this step, every process would compile the tests at the same time.  Those processes report any errors.
+# Nothing else runs meanwhile, so each of two cores gets half of the files.
+COMPILE_TESTS = $(BIN)/python -m pytest --collect-only >/dev/null
+
 $(BYTECODE): $(TOOLS)
-	@$(BIN)/python -m pytest --collect-only >/dev/null || true
+	@$(COMPILE_TESTS) tests/plugins & $(COMPILE_TESTS) --ignore tests/plugins; wait
 	@touch $@
 
 # Where no image can be built, the tests of containers are skipped, and pytest lists them with the reason.
