@@ -159,7 +159,7 @@ pytest-snapshots: $(BYTECODE)
 	nice -n 5 $(PYTEST) $(SNAPSHOTS)
 
 # Without this step, every process would compile the tests at the same time.  Those processes report any errors.
-# Nothing else runs meanwhile, so each of two cores gets half of the files.
+# All tests wait for this step, so it is split between two cores.
 COMPILE_TESTS = $(BIN)/python -m pytest --collect-only >/dev/null
 
 $(BYTECODE): $(TOOLS)

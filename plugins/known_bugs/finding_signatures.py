@@ -362,7 +362,7 @@ def _replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence
 
 
 def _corrupting_replays(host: str, until: int, run: SignatureEvidence) -> list[int]:
-    """Returns when a server replayed a log that a failed sync had put out of order, and got a digest mismatch."""
+    """Returns the times up to `until` at which a server replayed an out-of-order log, and got a digest mismatch."""
     failed_syncs = run.timeline.logged_at(host, _FAILED_SYNC_WITH_LEADER)
     mismatches = run.timeline.logged_at(host, _DIGEST_MISMATCH)
     return [
@@ -374,7 +374,7 @@ def _corrupting_replays(host: str, until: int, run: SignatureEvidence) -> list[i
 
 
 def _leads_without_end_of_log(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if the next leader after the writes had them only in an out-of-order log, where it missed them.
+    """Returns True if the next leader had logged the writes, but overlooked them because its log was out of order.
 
     It finds them when it replays the whole log at a later start. So it has the writes, and its followers do not.
     """
