@@ -113,11 +113,9 @@ def write_stats(table: Table) -> dict[str, float]:
 def outage_stats(boot_ns: int, longest_outage: Span) -> dict[str, float]:
     """Converts the startup time and the longest outage, both in ns, to entries for `Result.stats`.
 
-    `summary.LongestTimes` reads these entries.
+    `summary.LongestTimes` reads these entries. A startup time of 0 is left out: the cluster already had a leader when
+    the history began, as after Kafka's setup or in an attached run, so nobody measured its startup.
     """
     since, until = longest_outage
-    return {
-        "longest_leaderless_s": seconds(until - since),
-        "leaderless_from_s": seconds(since),
-        "longest_boot_s": seconds(boot_ns),
-    }
+    entries = {"longest_leaderless_s": seconds(until - since), "leaderless_from_s": seconds(since)}
+    return entries | {"longest_boot_s": seconds(boot_ns)} if boot_ns else entries

@@ -288,6 +288,16 @@ def test_the_boot_is_a_figure_of_its_own_and_no_outage(tmp_path: Path) -> None:
     assert verdict.without_leader == (3_000_000_000, 3_500_000_000)
 
 
+def test_a_cluster_that_has_a_leader_from_the_beginning_has_no_startup_time(tmp_path: Path) -> None:
+    builder = HistoryBuilder(3)
+    builder.entries = [entry for entry in builder.entries if entry[2].process == "controller"]  # nobody boots
+    builder.state("n3", "LEADING", "broadcast", at=0.5, leader=3, epoch=1, established=True)
+    builder.follow("n1", "n3", 1, at=0.5)
+    builder.end(at=5)
+    longest = builder.check(tmp_path).longest
+    assert (longest.boot_s, longest.leaderless_s) == (None, 0)
+
+
 def test_both_figures_end_where_our_shutdown_begins(tmp_path: Path) -> None:
     builder = led()
     for host in EVERYONE:

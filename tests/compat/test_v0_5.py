@@ -268,6 +268,8 @@ def test_saved_verdict_has_the_names_of_a_new_one(old: Path, name: str) -> None:
     removed = key_paths(translated) - key_paths(json.loads(verdict_file.text(new)))
     if name == "runs/lease":  # 0.5 called `lease-expiry` untestable, although it measured it
         removed -= {".untestable.guarantees", ".untestable.guarantees.lease-expiry"}
+    if name == "runs/sentinel":  # it had a primary when its history began, which 0.5 reported as a startup of 0 s
+        removed -= {".results.convergence.stats.longest_boot_s"}
     # Warnings have replaced the first three. `proving` was a misleading count, and is now `windows` minus `short`.
     assert {path for path in removed if not re.search(r"\.(failover_cost|limits|violations|proving)\b", path)} == set()
 

@@ -70,9 +70,10 @@ def only_lacks_followers(table: Table) -> bool:
     if "convergence" not in table.run.unchecked or table.run.replication:
         return False
     stats: Mapping[str, Any] = run_stats.stats(table)
-    if "longest_boot_s" not in stats:  # it never had a leader
+    if "longest_leaderless_s" not in stats:  # it never had a leader
         return False
-    return bool(max(stats["longest_boot_s"], stats["longest_leaderless_s"]) <= seconds(table.run.convergence_ns))
+    longest_s = max(stats.get("longest_boot_s", 0), stats["longest_leaderless_s"])
+    return bool(longest_s <= seconds(table.run.convergence_ns))
 
 
 def _count_periods(table: Table, is_gray: bool) -> dict[str, int]:
