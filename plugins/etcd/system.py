@@ -167,6 +167,7 @@ class Etcd:
                 "heartbeat_ms": settings.heartbeat_ms,
                 "election_ms": settings.election_ms,
                 **({"version": settings.version} if settings.version else {}),
+                **({"pre_vote": True} if settings.pre_vote else {}),
                 **extra_options.recorded(settings),
             },
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),

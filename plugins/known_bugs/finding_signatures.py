@@ -300,24 +300,25 @@ def _swap_behind(two_leaders: ViolationRecord, run: SignatureEvidence) -> Inject
 def rejected_candidates_reset_timer(violation: ViolationRecord, run: SignatureEvidence) -> bool:
     """Returns True if the only server that could win an election was kept from starting one by the others' attempts.
 
-    The history has no rejected votes. It shows a bare majority, so that a candidate needs every vote, and a server that
+    The history has no rejected votes. It shows a bare majority, so that a candidate needs every vote, and a winner that
     let several elections fail before it started one. The term of its own election proves that it had heard of them.
+    With pre-vote, an outdated member never starts an election, so the same steps must have another cause.
     """
     is_bare_majority = len(violation.servers) == len(run.timeline.voters_at(violation.time)) // 2 + 1
-    if violation.code != "no-leader" or not is_bare_majority or violation.since is None or violation.until is None:
+    since, until = violation.since, violation.until
+    if violation.code != "no-leader" or not is_bare_majority or since is None or until is None:
+        return False
+    winner = next((own.host for own in run.timeline.leaderships if since < own.elected <= until), "")
+    if winner not in violation.servers or run.has_restarted(winner, since + SLACK_NS, until):
+        return False
+    if run.timeline.settings.get("pre_vote"):
         return False
     terms = {
-        host: {state.candidate_epoch for state in run.timeline.between(host, violation.since, violation.until)}
+        host: {state.candidate_epoch for state in run.timeline.between(host, since, until)}
         for host in violation.servers
     }
-    started = set().union(*terms.values())
-    for host, own_terms in terms.items():
-        if run.has_restarted(host, violation.since + SLACK_NS, violation.until):
-            continue
-        for term in filter(None, own_terms):
-            if set(range(term - MISSED_TERMS_MIN, term)) <= started - own_terms:
-                return True
-    return False
+    of_others = set().union(*terms.values()) - terms[winner]
+    return any(set(range(term - MISSED_TERMS_MIN, term)) <= of_others for term in filter(None, terms[winner]))
 
 
 def logs_out_of_order(run: SignatureEvidence) -> bool:
@@ -342,35 +343,38 @@ def _replays_log_out_of_order(violation: ViolationRecord, run: SignatureEvidence
 
     That is the server that replayed the log. If it then leads, its followers can get the same data in a snapshot.
     """
-    if violation.code != "lost-write" or not violation.servers:
+    acknowledged = run.timeline.acknowledged_at(violation.ops)
+    if violation.code != "lost-write" or not violation.servers or not acknowledged:
         return False
-    # The timeline has no times for appends to lists.
-    last_write = max(run.timeline.acknowledged_at(violation.ops), default=0)
+    last_write = max(acknowledged)
     corrupted_snapshots = [
         sent
         for leader in run.timeline.transitions
         for sent in run.timeline.logged_at(leader, _SENDS_SNAPSHOT)
-        if sent <= violation.time and any(last_write < replayed for replayed in _corrupting_replays(leader, sent, run))
+        if sent <= violation.time and _replay_undid_write(leader, last_write, sent, run)
     ]
 
     def is_corrupted(host: str) -> bool:
         syncs = [state.time for state in run.states(host) if (state.role, state.phase) == _SYNCHRONIZING]
         has_received_one = any(abs(sync - sent) <= SLACK_NS for sync in syncs for sent in corrupted_snapshots)
-        return has_received_one or bool(_corrupting_replays(host, violation.time, run))
+        return has_received_one or _replay_undid_write(host, last_write, violation.time, run)
 
     return all(map(is_corrupted, violation.servers))
 
 
-def _corrupting_replays(host: str, until: int, run: SignatureEvidence) -> list[int]:
-    """Returns the times up to `until` at which a server replayed an out-of-order log, and got a digest mismatch."""
+def _replay_undid_write(host: str, written: int, until: int, run: SignatureEvidence) -> bool:
+    """Returns True if a server replayed an out-of-order log by `until`, and that can have undone a write of this time.
+
+    The replay must end in a digest mismatch. It repeats older transactions at the place in the log where a sync failed,
+    so it cannot undo a later write.
+    """
     failed_syncs = run.timeline.logged_at(host, _FAILED_SYNC_WITH_LEADER)
+    failed = next((time for time in failed_syncs if time >= written - SLACK_NS), math.inf)
     mismatches = run.timeline.logged_at(host, _DIGEST_MISMATCH)
-    return [
-        replayed
+    return any(
+        failed < replayed <= until and any(abs(mismatch - replayed) <= SLACK_NS for mismatch in mismatches)
         for replayed in run.timeline.logged_at(host, _OUT_OF_ORDER_AT_STARTUP)
-        if min(failed_syncs, default=math.inf) < replayed <= until
-        and any(abs(mismatch - replayed) <= SLACK_NS for mismatch in mismatches)
-    ]
+    )
 
 
 def _leads_without_end_of_log(violation: ViolationRecord, run: SignatureEvidence) -> bool:
@@ -620,10 +624,15 @@ def stays_in_failure_mode(violation: ViolationRecord, run: SignatureEvidence) ->
 
 
 def reuses_timeline(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if a server never followed the primary, whose timeline ID it had from an earlier primary."""
-    if violation.code not in ("not-rewound", "not-following"):
+    """Returns True if `check_timeline` is off, and each server is stuck on a timeline ID that was used twice."""
+    replication = run.timeline.run and run.timeline.run.replication
+    if violation.code not in ("not-rewound", "not-following") or not (replication and replication.epoch_setting):
         return False
-    replica = violation.servers[0]
+    return bool(violation.servers) and all(_has_reused_timeline(host, violation, run) for host in violation.servers)
+
+
+def _has_reused_timeline(replica: str, violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if a server never followed the primary, whose timeline ID it had from an earlier primary."""
     for earlier, current in permutations(run.timeline.leaderships, 2):
         is_reused = earlier.epoch is not None and earlier.epoch == current.epoch and earlier.host != current.host
         if not (is_reused and earlier.since < current.since <= violation.time <= run.timeline.until(current)):

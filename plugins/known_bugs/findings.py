@@ -192,6 +192,7 @@ FINDINGS = (
         "Without pre-vote, outdated members delay etcd's election",
         signatures.rejected_candidates_reset_timer,
         url="https://github.com/etcd-io/raft/pull/167",
+        not_seen_from="3.5",  # pre-vote is the default from then on
         workaround="To avoid it, start etcd with --pre-vote.",
     ),
     KnownBug("nats", "NATS 2.9.10 elects two leaders in a term", signatures.votes_before_storing, ("2.10.12",)),

@@ -300,7 +300,8 @@ class Timeline:
         self.now = 0
         """The latest time of any op."""
         self.end: End | None = None
-        self._stated_version = ""
+        self.settings: dict[str, Any] = {}
+        """The system's settings that the run has recorded, by name."""
         self.logged_versions: set[str] = set()
         self._starts: dict[str, Op] = {}
         self.window_ns = window_ns
@@ -331,7 +332,7 @@ class Timeline:
     def version(self) -> str:
         """The release under test, from the run's settings or else from its servers; empty if neither names one."""
         logged = () if self.contenders.hosts else self.logged_versions  # the contenders are under test then
-        return self._stated_version or "/".join(sorted(logged))
+        return _version(self.settings) or "/".join(sorted(logged))
 
     @property
     def election(self) -> ElectionKind:
@@ -422,7 +423,7 @@ class Timeline:
         """Applies the next op, with its untyped value from the history file, and returns the events that it caused."""
         self.now = max(self.now, op.time)
         if isinstance(op.process, int):
-            if op.type == "ok" and BUILT_IN.get(op.f) == "write" and self.window_ns is None:
+            if op.type == "ok" and BUILT_IN.get(op.f) in ("write", "conditional") and self.window_ns is None:
                 self._acknowledged[op.index] = op.time
             return []
         fields = op.value if isinstance(op.value, dict) else {}
@@ -458,7 +459,7 @@ class Timeline:
         """Applies an op of the controller, such as `run` or `phase`, and returns the events that it caused."""
         if op.f == "run" and self.run is None:
             self.run = parse_run(fields)
-            self._stated_version = _version(fields["settings"])
+            self.settings = fields["settings"]
             self.members |= self.run.groups or {}
             self.membership_history = MembershipHistory(Membership.of(self.run))
             self._add_trackers(self.run)

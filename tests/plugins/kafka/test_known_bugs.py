@@ -39,7 +39,7 @@ def title_after(name: str, change: Change) -> str | None:
 
 
 def release(version: str) -> Change:
-    return lambda run: update(run.timeline, _stated_version=version)
+    return lambda run: run.timeline.settings.update(version=version)
 
 
 def reports(host: str, at_s: float, role: str) -> Change:

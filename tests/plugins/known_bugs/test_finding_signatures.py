@@ -86,6 +86,24 @@ def every_server_campaigns_in_every_term(run: SignatureEvidence) -> None:
             state.candidate_epoch = term
 
 
+def writes_are_lost_at(at_s: float) -> Change:
+    """The lost write is the first one that was acknowledged after this time."""
+
+    def change(run: SignatureEvidence) -> None:
+        later = (op for op in range(20_000) if max(run.timeline.acknowledged_at([op]), default=0) > at_s * 1e9)
+        violations("lost-write", ops=[next(later)])(run)
+
+    return change
+
+
+def leaders_are(host: str) -> Change:
+    def change(run: SignatureEvidence) -> None:
+        for leadership in run.timeline.leaderships:
+            leadership.host = host
+
+    return change
+
+
 OTHER_CAUSES: dict[str, dict[str, Change]] = {
     "stale-zxid": {
         "the writes were lost long after that election": later_writes_are_lost,
@@ -127,6 +145,10 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
         "each server kept starting elections, as if no votes arrived": every_server_campaigns_in_every_term,
         "n5 hung, and never started an election": states("n5", 13, 29, candidate_epoch=None),
         "n5 had restarted": restart("n5", 19),
+        "a server that had kept starting elections won": leaders_are("n2"),
+        "nobody won": lambda run: run.timeline.leaderships.clear(),
+        "pre-vote was on": lambda run: run.timeline.settings.update(pre_vote=True),
+        "pre-vote was the default": lambda run: run.timeline.settings.update(version="3.5.0"),
     },
     "out-of-order": {
         "another server failed to synchronize": error("syncWithLeader", hosts=["n1"]),
@@ -141,6 +163,8 @@ OTHER_CAUSES: dict[str, dict[str, Change]] = {
     "out-of-order-replayed": {
         "a server that never replayed such a log lacks the writes too": violations("lost-write", servers=["n1", "n2"]),
         "the writes were missing before the replay": violations("lost-write", time=40 * SECOND_NS),
+        "the writes were acknowledged long after the failed sync": writes_are_lost_at(30),
+        "the writes were acknowledged after the replay": later_writes_are_lost,
     },
     "out-of-order-spread": {
         "the corrupted server's snapshot went to another server": states("n1", 43, 46, phase="election"),
@@ -429,27 +453,30 @@ def test_redis_refuses_writes_only_after_the_primarys_own_sync_failed(
 
 
 @pytest.mark.parametrize(
-    ("replica", "new_timeline", "has_followed", "is_known"),
+    ("replicas", "new_timeline", "has_followed", "epoch_setting", "is_known"),
     [
-        pytest.param("n1", 2, False, True, id="the old primary"),
-        pytest.param("n3", 2, False, True, id="a replica of the old primary"),
-        pytest.param("n1", 3, False, False, id="a new timeline ID"),
-        pytest.param("n1", 2, True, False, id="it had already followed the new primary"),
-        pytest.param("n4", 2, False, False, id="it never had that timeline"),
+        pytest.param(["n1"], 2, False, "check_timeline", True, id="the old primary"),
+        pytest.param(["n3"], 2, False, "check_timeline", True, id="a replica of the old primary"),
+        pytest.param(["n1"], 3, False, "check_timeline", False, id="a new timeline ID"),
+        pytest.param(["n1"], 2, True, "check_timeline", False, id="it had already followed the new primary"),
+        pytest.param(["n4"], 2, False, "check_timeline", False, id="it never had that timeline"),
+        pytest.param(["n1", "n4"], 2, False, "check_timeline", False, id="one of two never had that timeline"),
+        pytest.param(["n1"], 2, False, "", False, id="the setting that prevents it is on"),
     ],
 )
 def test_a_replica_is_stuck_on_a_reused_timeline_only_if_it_had_that_timeline(
-    replica: str, new_timeline: int, has_followed: bool, is_known: bool, tmp_path: Path
+    replicas: list[str], new_timeline: int, has_followed: bool, epoch_setting: str, is_known: bool, tmp_path: Path
 ) -> None:
-    builder = PrimaryHistoryBuilder(run={"ensemble": {"n3": {"sid": 3}, "n4": {"sid": 4}}}, **LOCK)
+    ensemble = {"n3": {"sid": 3}, "n4": {"sid": 4}}
+    builder = PrimaryHistoryBuilder(run={"ensemble": ensemble}, epoch_setting=epoch_setting, **LOCK)
     builder.add("n1", "info", "state", {"role": "LEADING", "established": True, "epoch": 2}, at=0.9)
     builder.streams("n3", "n1", 2)
     builder.kill("n1", 10, 20)
     builder.add("n2", "info", "state", {"role": "LEADING", "established": True, "epoch": new_timeline}, at=14)
     if has_followed:
-        builder.streams(replica, "n2", 21)
+        builder.streams(replicas[0], "n2", 21)
     run = written(builder.finish(), tmp_path)
-    violation = ViolationRecord("convergence", "", [1, 2], [replica], [], 50 * SECOND_NS, code="not-following")
+    violation = ViolationRecord("convergence", "", [1, 2], replicas, [], 50 * SECOND_NS, code="not-following")
     assert reuses_timeline(violation, run) == is_known
 
 
