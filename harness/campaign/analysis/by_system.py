@@ -529,8 +529,8 @@ def describe_failures(failures: list[SystemFailure], completed: int, speedup: fl
         return "A guarantee was violated."
     title, runs = worst_impact(here, speedup)
     often = "" if completed == 1 else f" in {quantity(runs, 'run')}"
-    # Two bugs with the same impact are both in `runs` already.
-    uncounted = [failure for failure in here if all(each.title != title for each in failure.impact)]
+    # Two bugs with the same worst impact are both in `runs` already.
+    uncounted = [failure for failure in here if title not in (each.title for each in failure.impact[:1])]
     others = f" It also had {quantity(len(uncounted), 'other failure')}." if uncounted else ""
     return f"{title}{often}.{others}"
 

@@ -93,6 +93,12 @@ def test_a_systems_row_counts_each_failure_once(code: str, ending: str, tmp_path
     assert describe_failures(list(failures), completed=2).endswith(ending)
 
 
+def test_a_systems_row_keeps_a_worse_failure_that_also_has_the_first_ones_impact(tmp_path: Path) -> None:
+    runs = run_of_target("pysyncobj", "no-leader"), known("durability", "pysyncobj", "lost-write", "no-leader")
+    failures = results.read(campaign(tmp_path, 1, *runs)).verdict.failures
+    assert describe_failures(list(failures), completed=2).endswith("in 2 runs. It also had 1 other failure.")
+
+
 def test_a_known_bug_is_not_new_because_the_last_campaign_did_not_recognize_it(tmp_path: Path) -> None:
     campaign(tmp_path, 1, run_of_target("pysyncobj", "lost-write"))
     (failure,) = results.read(campaign(tmp_path, 2, known("durability", "pysyncobj", "lost-write"))).verdict.failures
