@@ -397,7 +397,7 @@ def _with_current_schedule(record: RunRecord) -> RunRecord:
 
 
 def delete_runs_without_violations(folder: Path) -> None:
-    """Deletes the runs of an idle series that show neither a violation nor an error of Onethrone.
+    """Deletes the runs of an idle series that show no violation, no error of Onethrone and no fault that was left.
 
     Their records stay in the journal, so a resumed search does not repeat them. Nothing is deleted if the journal
     cannot be read.
@@ -409,7 +409,7 @@ def delete_runs_without_violations(folder: Path) -> None:
     for record in records:
         run = folder.resolve() / record.run
         is_inside = run.resolve() == run  # the folder may come from anybody, so symlinks are not followed
-        if is_inside and not (record.violated or record.failure):
+        if is_inside and not (record.violated or record.failure or record.repair):
             shutil.rmtree(run, ignore_errors=True)
 
 

@@ -303,6 +303,7 @@ def test_a_finished_shrink_keeps_only_the_trial_runs_that_show_something(tmp_pat
         records = [
             RunRecord("runs/x/failed", violated=("epochs",)),
             RunRecord("runs/x/broken", failure="n2 is gone"),
+            RunRecord("runs/x/unhealed", held=("epochs",), repair="onethrone hosts heal"),
             RunRecord("runs/x/passed", held=("epochs",)),
             RunRecord("runs/link/elsewhere", held=("epochs",)),
         ]
