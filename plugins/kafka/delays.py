@@ -221,7 +221,7 @@ EXTENSIONS = (
         applies_to=BootGap,
         effect="subtracts",
         label="while it could not register with a controller",
-        when="In Kafka, the broker cannot reach a quorum of controllers.",
+        when="In Kafka, the controllers have no quorum, or the broker can reach none of its members.",
         allowance=_cannot_register,
     ),
 )
