@@ -153,6 +153,7 @@ def test_the_referee_notices_that(change: str, answers: Answers, monkeypatch: py
     assert any(disagreements(answers, histories))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", marking(WELL_FORMED, pytest.mark.needs_plugins, *OF_PLUGINS))
 def test_they_agree_on_the_stored_histories(path: Path) -> None:
     assert compare_file(path)[1] == []
