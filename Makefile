@@ -15,7 +15,6 @@ unexport PYTHONDONTWRITEBYTECODE PYTHONUNBUFFERED
 # Stamps of two installations: what Onethrone needs to run, and that with the tools for tests and docs.
 RUNTIME := $(VENV)/.runtime
 TOOLS := $(VENV)/.tools
-BYTECODE := $(VENV)/.bytecode
 
 SEED ?= 7
 
@@ -34,7 +33,7 @@ QUICK_SNAPSHOTS := tests/snapshots/test_commands.py tests/snapshots/test_histori
 
 test: $(TOOLS) host-packages ## Run lint, unit tests and end-to-end tests; needs no more packages than `make run`
 	@$(MAKE) --jobs=4 --keep-going lint pytest-lab pytest-core pytest-others pytest-snapshots \
-		FEWER_TESTERS='-n 0' OTHERS_NICE=3 SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+		FEWER_TESTERS='-n 0' OTHERS_NICE=2 SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy
 	@$(MAKE) --jobs=3 --output-sync image pytest-snapshots check docs
@@ -65,7 +64,7 @@ PACKAGES = $(FOLDERS) $(patsubst %/__init__.py,%,$(wildcard $(FOLDERS:%=%/*/__in
 
 coverage: PYTEST = $(BIN)/coverage run -m pytest $(PYTEST_ARGS)
 coverage: MARKERS = not ($(ON_REQUEST))
-coverage: $(BYTECODE) host-packages test-packages image ## Report line coverage by package for the tests in `make test-all`; use Python 3.14
+coverage: $(TOOLS) host-packages test-packages image ## Report line coverage by package for the tests in `make test-all`; use Python 3.14
 	rm -rf build/coverage
 	@status=0; \
 	$(PYTEST) $(ON_LAB) & nice -n 5 $(PYTEST) $(NOT_ON_LAB) || status=1; wait $$! || status=1; \
@@ -142,29 +141,21 @@ PYTEST_OTHERS = $(PYTEST) --part=others
 pytest:
 	@$(MAKE) --jobs=3 --keep-going pytest-lab pytest-core pytest-others
 
-pytest-lab: $(BYTECODE)
+pytest-lab: $(TOOLS)
 	$(PYTEST_CORE) $(ON_LAB); status=$$?; $(PYTEST_OTHERS) $(ON_LAB) $(FEWER_TESTERS) && exit $$status
 
-pytest-core: $(BYTECODE)
+pytest-core: $(TOOLS)
 	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
 
-# The first tier lowers this to 3, which doubles the CPU share of its one process.  The core's tests have two.
+# The first tier lowers this to 2, which more than doubles the CPU share of its one process.  The core's tests have two.
 OTHERS_NICE = 6
 
-pytest-others: $(BYTECODE)
+pytest-others: $(TOOLS)
 	nice -n $(OTHERS_NICE) $(PYTEST_OTHERS) $(NOT_ON_LAB) $(FEWER_TESTERS)
 
 # In a process of their own, because other tests leave state behind that changes the output, such as click's cached --help.
-pytest-snapshots: $(BYTECODE)
+pytest-snapshots: $(TOOLS)
 	nice -n 5 $(PYTEST) $(SNAPSHOTS)
-
-# Without this step, every process would compile the tests at the same time.  Those processes report any errors.
-# All tests wait for this step, so it is split between two cores.
-COMPILE_TESTS = $(BIN)/python -m pytest --collect-only >/dev/null
-
-$(BYTECODE): $(TOOLS)
-	@$(COMPILE_TESTS) tests/plugins & $(COMPILE_TESTS) --ignore tests/plugins; wait
-	@touch $@
 
 # Where no image can be built, the tests of containers are skipped, and pytest lists them with the reason.
 image: $(RUNTIME) test-packages
