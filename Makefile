@@ -29,11 +29,12 @@ run: $(RUNTIME) host-packages ## Inject faults for one minute on five local test
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
 ON_REQUEST := attach or benchmark or catalog or compose or faults or incidents or java or kafka or kubernetes or leases or long_journey or members or vms
 # The second tier runs all snapshot tests in one process, which also finds snapshots that no test uses.
-QUICK_SNAPSHOTS := tests/snapshots/test_commands.py tests/snapshots/test_histories.py::test_basic
+QUICK_SNAPSHOTS := tests/snapshots/test_commands.py
 
 test: $(TOOLS) host-packages ## Run lint, unit tests and end-to-end tests; needs no more packages than `make run`
 	@$(MAKE) --jobs=4 --keep-going lint pytest-lab pytest-core pytest-others pytest-snapshots \
-		FEWER_TESTERS='-n 0' OTHERS_NICE=2 SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+		TESTERS_ON_LAB=2 FEWER_TESTERS='-n 0' OTHERS_NICE=2 \
+		SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy
 	@$(MAKE) --jobs=3 --output-sync image pytest-snapshots check docs
@@ -129,9 +130,10 @@ recordings: $(TOOLS) host-packages test-packages ## Re-record the runs that the 
 # second yields the processor to the first, whose servers have deadlines.  TESTERS is the number of processes in each
 # half: with four runs on hosts at once on two cores, some servers miss their deadlines.
 TESTERS ?= 3
+TESTERS_ON_LAB = $(TESTERS)
 # xdist would leave the files with the fewest tests to the end, and many of those take the longest.
 PARALLEL = --dist loadfile --no-loadscope-reorder --durations=10
-ON_LAB = $(PARALLEL) -n $(TESTERS) -m 'lab and ($(MARKERS))'
+ON_LAB = $(PARALLEL) -n $(TESTERS_ON_LAB) -m 'lab and ($(MARKERS))'
 NOT_ON_LAB = $(PARALLEL) -n $$((($(TESTERS) + 1) / 2)) --ignore tests/snapshots -m 'not lab and ($(MARKERS))'
 # Each half has two parts, and each test is in one of them: the core's tests run only without the plug-ins' folders.
 PYTEST_CORE = tools/without-plugins $(PYTEST_ARGS)

@@ -54,6 +54,7 @@ json_values = st.recursive(
 new_names = st.text(min_size=1, max_size=4).filter(lambda name: name not in Op.__struct_fields__ and name != "*")
 
 
+@pytest.mark.slow
 @given(json_values, st.dictionaries(new_names, json_values, min_size=0, max_size=3), st.text(max_size=5))
 def test_encoding_keeps_every_field_known_or_not(value: object, more: dict[str, object], f: str) -> None:
     op = Op(1, 2, "n1", "info", f, value, host_time=4, more=more or None)

@@ -17,7 +17,7 @@ from onethrone.nemesis.injector.daemon import UNPROCESSED_MAX_BYTES
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES
 from tests.support.injectors import DEADLINE_S, DIRECTORY, IDLE, STALL, Ensemble, ensemble, wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 def test_a_request_that_is_sent_twice_is_done_once_and_answered_alike(one: Ensemble) -> None:

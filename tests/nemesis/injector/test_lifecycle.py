@@ -26,7 +26,7 @@ from tests.support.injectors import (
     wait_for,
 )
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 DROP = {"10.42.0.9": {"drop": True}}
 HEAL_AFTER_S = 4.0
@@ -64,7 +64,6 @@ def test_when_the_controller_is_silent_the_host_heals_itself_and_later_the_injec
         assert_host_is_clean(hosts)
 
 
-@pytest.mark.slow
 def test_when_the_controller_comes_back_too_late_it_learns_what_was_healed() -> None:
     archive = f"{DIRECTORY}/onethrone-injector.pyz"
     with ensemble(1, 2 * HEAL_AFTER_S) as hosts:
@@ -97,7 +96,6 @@ def test_when_the_injector_is_killed_its_watchdog_heals_the_host_and_then_ends_t
 HEAL = f"python3 {DIRECTORY}/onethrone-injector.pyz heal --dir {DIRECTORY}"
 
 
-@pytest.mark.slow
 def test_when_injector_and_watchdog_are_killed_a_command_heals_the_host_and_ends_the_server_and_nobody_else() -> None:
     with ensemble(1) as hosts:
         pid = tormented(hosts)
@@ -111,7 +109,6 @@ def test_when_injector_and_watchdog_are_killed_a_command_heals_the_host_and_ends
         assert json.loads(hosts.sh("n1", HEAL)) is None, "there is nothing left to heal"
 
 
-@pytest.mark.slow
 def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
     with ensemble(1) as hosts:
         pid = tormented(hosts)
@@ -120,7 +117,6 @@ def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
         assert_host_is_clean(hosts)
 
 
-@pytest.mark.slow
 def test_when_the_watchdog_is_gone_no_fault_is_begun_that_nobody_would_heal() -> None:
     with ensemble(1) as hosts:
         hosts.start("n1", IDLE)
@@ -134,7 +130,6 @@ def test_when_the_watchdog_is_gone_no_fault_is_begun_that_nobody_would_heal() ->
         assert hosts.table("n1") == ""
 
 
-@pytest.mark.slow
 def test_without_a_watchdog_a_fault_can_still_be_undone() -> None:
     with ensemble(1) as hosts:
         pid = hosts.start("n1", IDLE)
@@ -190,7 +185,6 @@ def test_a_second_undo_removes_the_table_that_doubled_packets(one: Ensemble) -> 
     assert "f2" not in one.sh("n1", "nft list ruleset")
 
 
-@pytest.mark.slow
 def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
     with ensemble(1) as hosts:
         hosts.ask("n1", "net", fault="f1", links=DROP)
@@ -202,7 +196,6 @@ def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
         assert_host_is_clean(hosts)
 
 
-@pytest.mark.slow
 def test_healing_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_the_rest() -> None:
     archive = f"{DIRECTORY}/onethrone-injector.pyz"
     with ensemble(1, 2 * HEAL_AFTER_S) as hosts:
@@ -231,7 +224,6 @@ def test_a_shutdown_undoes_everything_stops_the_server_and_leaves_nothing() -> N
 # ---- bad input, and hosts that are full ----
 
 
-@pytest.mark.slow
 def test_garbage_is_answered_and_survived() -> None:
     with ensemble(1) as hosts:
         hosts.injectors["n1"].close()  # or it would take the channel back
@@ -327,7 +319,6 @@ def test_capabilities_are_found_by_trying(one: Ensemble) -> None:
 # ---- growth ----
 
 
-@pytest.mark.slow
 def test_a_hundred_faults_add_no_thread_no_descriptor_and_no_process(one: Ensemble) -> None:
     one.start("n1", IDLE, clock="monotonic")
     daemon = one.sh("n1", f"cat {DIRECTORY}/pid")

@@ -224,6 +224,7 @@ def test_sigterm_stops_with_0_and_the_last_event_is_stopped(three: Servers) -> N
     three.wait_until_all_serve()
 
 
+@pytest.mark.slow
 def test_every_journal_repeats_step_by_step_across_crashes(three: Servers) -> None:
     """The journals of all that the tests above did to these servers, with the starts after kill -9."""
     three.wait_until_all_serve()

@@ -14,7 +14,11 @@ import pytest
 from onethrone.nemesis.injector.clock import vdso
 from tests.support.injectors import DIRECTORY, Ensemble, ensemble, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.uname().machine != "x86_64", reason="the code is for x86-64")]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.slow,
+    pytest.mark.skipif(os.uname().machine != "x86_64", reason="the code is for x86-64"),
+]
 
 HOUR_MS = 3_600_000
 SECOND = 10**9
@@ -118,7 +122,6 @@ def test_the_code_is_what_its_source_assembles_to(tmp_path: Path) -> None:
     assert (vdso.ENTRIES | places).items() <= symbols.items()
 
 
-@pytest.mark.slow
 def test_a_clock_runs_at_the_rate_of_each_fault_and_never_backwards(one: Ensemble) -> None:
     pid = start(one)
     for change, expected in (({"change": "freeze"}, 0), ({"change": "skew", "rate": 10}, 10)):
@@ -132,7 +135,6 @@ def test_a_clock_runs_at_the_rate_of_each_fault_and_never_backwards(one: Ensembl
     assert rate(one, pid) == pytest.approx(1, rel=0.05)
 
 
-@pytest.mark.slow
 def test_a_process_that_starts_under_a_frozen_clock_is_frozen_too(one: Ensemble) -> None:
     pid = start(one)
     one.ask("n1", "clock", fault="f1", change="freeze")
@@ -183,7 +185,6 @@ def test_a_server_that_was_paused_inside_its_vdso_is_skewed_when_it_resumes(one:
     wait_for(lambda: rate(one, pid) == 0, "its clock stands still")
 
 
-@pytest.mark.slow
 def test_the_watchdog_ends_a_freeze_and_a_throttle_when_the_injector_is_killed() -> None:
     with ensemble(1) as one:
         pid = start(one)

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.injectors import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 # A supervisor, which prints the number of each `sleep` that it starts.
 SUPERVISOR = """

@@ -19,7 +19,7 @@ from onethrone.nemesis.injector.capabilities import DISK_NEEDED_BYTES
 from onethrone.nemesis.injector.server.process_tree import HELPER_MARK
 from tests.support.injectors import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 IDLE = "import time\nprint('up')\nwhile True: time.sleep(60)"
 
@@ -277,7 +277,6 @@ def test_a_server_that_exits_just_after_its_disk_was_full_is_started_again_and_a
     wait_for(lambda: len(one.sh("n1", f"ls {damage}").split()) >= 3, "it has exited three times")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("afterwards", "expected"), [("sys.exit(1)", ["out-of-space", "stopped"]), ("time.sleep(600)", ["out-of-space"])]
 )
@@ -608,7 +607,6 @@ def test_a_monotonic_clock_cannot_be_asked_to_go_back_and_a_server_without_a_ske
     assert "without support for clock skew" in one.refused("n1", "clock", fault="f1", change="freeze")
 
 
-@pytest.mark.slow
 def test_clock_faults_that_begin_and_end_at_the_same_time_are_all_verified(clocked: Ensemble) -> None:
     """A fault that skews the clock between two readings of another makes them show a rate that nobody asked for."""
     freeze: dict[str, Any] = {"do": "clock", "change": "freeze"}
@@ -624,7 +622,6 @@ def test_clock_faults_that_begin_and_end_at_the_same_time_are_all_verified(clock
                 assert all(answer.result(2 * DEADLINE_S) for answer in definition)
 
 
-@pytest.mark.slow
 def test_a_server_that_is_started_while_its_pause_ends_is_up_and_running(clocked: Ensemble) -> None:
     """The start waits for it to stand still, and the pause's end wakes it."""
     with ThreadPoolExecutor() as pool:

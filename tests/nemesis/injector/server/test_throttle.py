@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.injectors import DIRECTORY, RUNNING, Ensemble, wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 # A daemon in a session of its own, which logs each stop of 0.2 s or more.
 DAEMON = """
