@@ -33,7 +33,7 @@ QUICK_SNAPSHOTS := tests/snapshots/test_commands.py
 
 test: $(TOOLS) host-packages ## Run lint, unit tests and end-to-end tests; needs no more packages than `make run`
 	@$(MAKE) --jobs=4 --keep-going lint pytest-lab pytest-core pytest-others pytest-snapshots \
-		TESTERS_ON_LAB=2 FEWER_TESTERS='-n 0' OTHERS_NICE=2 \
+		TESTERS_ON_LAB=2 FEWER_TESTERS='-n 0' OTHERS_NICE=0 \
 		SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy
@@ -149,7 +149,7 @@ pytest-lab: $(TOOLS)
 pytest-core: $(TOOLS)
 	nice -n 6 $(PYTEST_CORE) $(NOT_ON_LAB)
 
-# The first tier lowers this to 2, which more than doubles the CPU share of its one process.  The core's tests have two.
+# The first tier lowers this to 0, because its one process then takes the longest.  The core's tests have two.
 OTHERS_NICE = 6
 
 pytest-others: $(TOOLS)
