@@ -105,6 +105,7 @@ def test_they_agree_on_rare_histories_of_primaries(seed: int, tmp_path: Path) ->
         pytest.param("members", 53192, id="an exit is dated before its server rejoined"),
         pytest.param("members", 7000183, id="a voter is killed during a removal, and the ok precedes the invoke"),
         pytest.param("members", 8000229, id="a disk reading arrives after the request to empty that disk"),
+        pytest.param("members", 278919030, id="a leader sees a later epoch before it steps down, and leads again"),
         pytest.param("recoveries", 146, id="the host of an observer has a problem"),
         pytest.param(
             "leases", 10090, id="a lower token appears without a new request", marks=pytest.mark.needs_plugins

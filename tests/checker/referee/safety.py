@@ -79,8 +79,11 @@ def unique_leader(case: Case) -> Iterator[Answer]:
         if one["process"] != two["process"]:
             yield NOT_HELD if recounted else VIOLATED
         elif case.run.get("faults_known") is not False:
-            resumed = next(op for part in parts if two in part for op in _established(part) if _names_epoch(op))
-            if not _may_resume(case, one, resumed):
+            began, resumed = (
+                next(op for part in parts if claim in part for op in _established(part) if _names_epoch(op))
+                for claim in (one, two)
+            )
+            if not _may_resume(case, began, resumed):
                 yield case.by_order_of(one["process"])
 
 
