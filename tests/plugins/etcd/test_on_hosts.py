@@ -38,7 +38,7 @@ def checked_run(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--json", "--quiet"]
     arguments = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
     process = subprocess.run([*command, *arguments], capture_output=True, text=True, timeout=400, check=False)
-    assert process.returncode in (0, 2), process.stderr + process.stdout
+    assert process.returncode in (0, 1, 2), process.stderr + process.stdout
     result: dict[str, Any] = json.loads(process.stdout)
     return result
 
@@ -50,8 +50,13 @@ def ops(checked_run: dict[str, Any]) -> list[Op]:
 
 def test_etcd_is_not_blamed(checked_run: dict[str, Any]) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
-    assert checked_run["valid"] is not False
-    assert not uncertain_reasons(check(Path(checked_run["run"])))
+    verdict = check(folder := Path(checked_run["run"]))
+    for violation in verdict.violations:
+        # A real bug, which shows in rare runs: see "etcd" in docs/systems.md.
+        assert violation.guarantee == "linearizable-reads", verdict.summary
+        logs = [file.read_bytes() for file in (folder / violation.servers[0]).rglob("*") if file.is_file()]
+        assert any(b"waiting for ReadIndex response took too long, retrying" in log for log in logs), verdict.summary
+    assert not uncertain_reasons(verdict)
 
 
 def test_it_was_put_to_the_test(checked_run: dict[str, Any], ops: list[Op]) -> None:
