@@ -397,7 +397,7 @@ def _with_current_schedule(record: RunRecord) -> RunRecord:
 
 
 def delete_runs_without_violations(folder: Path) -> None:
-    """Deletes the runs of an idle series that show no violation, no error of Onethrone and no fault that was left.
+    """Deletes the runs of an idle series that had no violation or error of Onethrone, and left no fault on a host.
 
     Their records stay in the journal, so a resumed search does not repeat them. Nothing is deleted if the journal
     cannot be read.

@@ -52,8 +52,9 @@ def test_etcd_is_not_blamed(checked_run: dict[str, Any]) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
     verdict = check(folder := Path(checked_run["run"]))
     for violation in verdict.violations:
-        # A real bug, which shows in rare runs: see "etcd" in docs/systems.md.
+        # In rare runs, a deposed leader serves a stale read. That is probably etcd's bug: see docs/systems.md.
         assert violation.guarantee == "linearizable-reads", verdict.summary
+        assert "while it still considered itself leader" in violation.message, verdict.summary
         logs = [file.read_bytes() for file in (folder / violation.servers[0]).rglob("*") if file.is_file()]
         assert any(b"waiting for ReadIndex response took too long, retrying" in log for log in logs), verdict.summary
     assert not uncertain_reasons(verdict)
