@@ -9,7 +9,7 @@ from onethrone.checker.live.recovery_conditions import (
 from onethrone.checker.model.extensions import HistoryExtension, RunKeys
 from onethrone.checker.model.op_types import OpType
 from onethrone.plugins.leases.checker import candidates, gaps, watch
-from onethrone.plugins.leases.checker.ops import SESSION_LOCKS, Lead, Want, WorkReport, check_sender
+from onethrone.plugins.leases.checker.ops import SESSION_LOCKS, Lead, LockOwners, Want, WorkReport, check_sender
 from onethrone.plugins.leases.checker.run_part import LeaseRunPart
 
 EXTENSIONS: tuple[HistoryExtension, ...] = (
@@ -17,6 +17,7 @@ EXTENSIONS: tuple[HistoryExtension, ...] = (
     OpType("act", WorkReport, "host", check_sender),
     OpType("lead", Lead, "host", check_sender),
     OpType("want", Want, "host", check_sender),
+    OpType("locks", LockOwners, "host"),
     SESSION_LOCKS,
     FactSource(candidates.facts),
     *gaps.RULES,

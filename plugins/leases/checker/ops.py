@@ -52,6 +52,24 @@ class SessionLocks(msgspec.Struct):
 SESSION_LOCKS = OpType("session-locks", SessionLocks)
 
 
+class LockOwners(msgspec.Struct, gc=False):
+    """The value of `locks`: what a server of the lock service answered, by the op's time, about who holds its locks.
+
+    Nothing had changed since the previous such op until `window_ns` before this one. An op without changes only says
+    that much.
+    """
+
+    changes: dict[str, str | None] = {}
+    """The new owner of each key that has changed, or None if nobody holds it any more."""
+    window_ns: Duration = 0
+    expired: list[str] = []
+    """The keys in `changes` whose previous owner's time had certainly run out."""
+    replies_to: list[str] = []
+    """The candidates whose replies were held back until after this op's time."""
+    is_sampled: bool = False
+    """True if replies may have passed unseen since the previous op, so that a brief owner may be missing."""
+
+
 def check_sender(op: Op, _value: object, run: RunOp) -> None:
     """Raises InvalidValue if one of these ops comes from a server of the lock service."""
     if run.ensemble[str(op.process)].role != "candidate":

@@ -1,0 +1,1 @@
+"""Splits what a candidate sends to its lock service into requests. There is one module for each protocol."""
