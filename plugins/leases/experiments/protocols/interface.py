@@ -114,6 +114,15 @@ class RequestReader:
             await self._receive()
         return await self.read(end + 1 - self._position)
 
+    async def read_some(self) -> bytes:
+        """Returns all that has arrived and was not read yet, which is at least one byte."""
+        await self.peek(1)
+        return await self.read(len(self._buffer) - self._position)
+
+    def unread(self, size: int) -> None:
+        """Puts back the last `size` bytes that were read, because they belong to the next request."""
+        self._position -= size
+
     def take(self) -> bytes:
         """Returns all that was read since the last call."""
         data = bytes(self._buffer[: self._position])
