@@ -20,6 +20,7 @@ The rules:
     (`harness.campaign.jobs.fast_findings`).
 8.  Time in which the controller was suspended counts toward no child's deadline.
 9.  A new campaign is refused if a first run shows that its target cannot start (`planning.first_runs`).
+10. A target's experiments run beside the workers, and their first sweep goes before the labs (`control.experiments`).
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ import msgspec
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals
 from onethrone.harness.campaign.control.disk import DiskWatch
 from onethrone.harness.campaign.control.dispatcher import JobDispatcher
+from onethrone.harness.campaign.control.experiments import CampaignExperiments
 from onethrone.harness.campaign.control.recovery import recover
 from onethrone.harness.campaign.control.session import CampaignSession, announce
 from onethrone.harness.campaign.control.shrinks import ShrinkQueue
@@ -107,7 +109,8 @@ class Controller:
         )
         self._disk, self._shrinks = DiskWatch(self._session), ShrinkQueue(self._session)
         self._supervisor = JobSupervisor(self._session, self._disk, self._shrinks)
-        self._dispatcher = JobDispatcher(self._session, self._disk, self._shrinks, self._supervisor)
+        self._experiments = CampaignExperiments(self._session, self._disk)
+        self._dispatcher = JobDispatcher(self._session, self._disk, self._shrinks, self._supervisor, self._experiments)
         self._notifier = Notifier(self.state, announce)
         self._report = ReportProcess(self.state)
         self._signals: list[int] = []
@@ -128,7 +131,9 @@ class Controller:
             fault_types=forecast.fault_types(self.plan),
             pairs=pairs_by_target(self.plan),
             probes=probes_by_target(self.plan),
+            setups=msgspec.to_builtins(self._experiments.setups),
         )
+        self._experiments.record_refusals()
         for target, lacking in untestable.items():
             for line in lacking.reasons:
                 self._session.log(f"{target}: the campaign cannot test {line}")
@@ -171,6 +176,7 @@ class Controller:
         self._handle_signals()
         self._check_clock()
         self._disk.poll()
+        self._experiments.poll()
         self._machines.poll(self._on_machine_change)
         self._session.sweep.note(was_sweeping=any(worker.is_sweeping for worker in self._session.workers))
         for worker in self._session.workers:
@@ -185,7 +191,7 @@ class Controller:
         self._notifier.poll()
         self._show_status()
         # A reason to stop does not end the loop: running jobs still have to be collected and counted.
-        is_busy = any(worker.child is not None for worker in self._session.workers)
+        is_busy = bool(self._experiments.children) or any(worker.child is not None for worker in self._session.workers)
         return is_busy or not self._session.stop_reason or self._dispatcher.has_follow_ups()
 
     def _show_status(self) -> None:
@@ -209,6 +215,9 @@ class Controller:
                         worker.abandon_job()
                     else:  # also for two signals at a time, such as SIGTERM and SIGHUP when a login session ends
                         worker.child.stop(INTERRUPTED)
+            if again:
+                for child in self._experiments.children:
+                    child.kill()
 
     def _check_clock(self) -> None:
         """Writes a heartbeat if one is due, and shuts the session down step by step when its time is up."""
@@ -254,7 +263,8 @@ class Controller:
 
     def _stop_all_and_wait(self) -> None:
         """Stops the child processes on this machine, and waits for them. Remote jobs end with their machines."""
-        stop_all([worker.child for worker in self._session.workers if isinstance(worker.child, ChildProcess)])
+        jobs = [worker.child for worker in self._session.workers if isinstance(worker.child, ChildProcess)]
+        stop_all([*jobs, *self._experiments.children])
 
 
 def _rss_mb() -> float:

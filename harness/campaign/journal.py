@@ -6,8 +6,11 @@ The format
 `campaign.jsonl` in the campaign's folder has one JSON object per line: `{"schema": 1, "at": Unix time, "what": ...}`.
 
 =============  ========================================================================================================
-`session`      a controller started: `pid`, its intended `length_s`, `untestable`, `fault_types`, `pairs`, `probes`
-`plan`         a job was planned: `job`. So every job has an id before it starts.
+`session`      a controller started: `pid`, its intended `length_s`, `untestable`, `fault_types`, `pairs`, `probes`,
+               and the `setups` of the targets with experiments (`ExperimentSetup`)
+`plan`         a job was planned: `job`. So every job has an id before it starts. An experiment's run has already ended
+               by then. Its entry also has `experiments`, so that no kill can leave the run counted without a job.
+`experiments`  some targets' experiments have advanced: `experiments` has their totals so far (`ExperimentCounts`)
 `begin`        its process started: `id`, and `pid` or the remote worker that it is `on`
 `lost`         that worker sent no result, so the job will `begin` again: `id`, `why`
 `end`          its process exited: `id`, `code`, and `why` the controller stopped it ("" if it did not)
@@ -93,10 +96,12 @@ class Job(msgspec.Struct, omit_defaults=True):
     canary: bool = False
     is_boot_check: bool = False
     """Whether this is a run without faults from before the campaign began (`harness.campaign.planning.host_check`)."""
+    experiment: str = ""
+    """The name of the experiment that this run is or confirms (`harness.campaign.jobs.experiment_runs`)."""
     group: _Name = ""
     """For a follow-up: the id of the failure group."""
     run: RelativePath = ""
-    """For a follow-up: the folder of the failing run, relative to the campaign."""
+    """The folder of the failing run of a follow-up, or the one that an experiment left, relative to the campaign."""
     repeats: str = ""
     """The id of the discarded run that this job reruns."""
     scenarios: tuple[str, ...] = ()
@@ -118,6 +123,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     @property
     def faults(self) -> str:
         """A description of the run's scenarios or fault set, for logs and reports."""
+        if self.experiment:
+            return self.experiment
         if self.is_boot_check:
             return "no faults"
         selection = ", ".join(self.scenarios) or f"fault set {self.fault_set}"
@@ -131,6 +138,11 @@ class Job(msgspec.Struct, omit_defaults=True):
     def is_repeat(self) -> bool:
         """True if the job reruns a discarded run, or confirms a violation that was found with shortened timeouts."""
         return bool(self.repeats or self.confirms)
+
+    @property
+    def is_experiment(self) -> bool:
+        """True if the job is a run that an experiment has left, so that the campaign only has to check it."""
+        return bool(self.experiment) and not self.confirms
 
     @property
     def is_run(self) -> bool:

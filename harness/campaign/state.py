@@ -26,6 +26,7 @@ from onethrone.harness.campaign.analysis.related_groups import companions
 from onethrone.harness.campaign.analysis.reruns import shown_verdict
 from onethrone.harness.campaign.analysis.totals import PendingJob, Totals, read_totals
 from onethrone.harness.campaign.jobs import follow_up
+from onethrone.harness.campaign.jobs.experiment_counts import ExperimentCounts
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import SIMULATOR, CampaignJournal, Job
 from onethrone.harness.campaign.planning.first_runs import FailedBoot
@@ -213,6 +214,17 @@ class CampaignState:
         self.append("begin", id=job.id)
         self.append("end", id=job.id, code=exit_codes.FAILED, why="")
 
+    def add_experiment(self, job: Job, target: str, counts: ExperimentCounts) -> None:
+        """Queues a run that an experiment has left, to be checked. The target's `counts` include that experiment."""
+        job = msgspec.structs.replace(job, id=f"h{self.totals.planned + 1:05}")
+        self.append("plan", job=msgspec.to_builtins(job), experiments={target: msgspec.to_builtins(counts)})
+        self.waiting.append(self.totals.pending[job.id])
+
+    def count_experiments(self, target: str, counts: ExperimentCounts) -> None:
+        """Records how far a target's experiments have got."""
+        self.append("experiments", experiments={target: msgspec.to_builtins(counts)})
+        self.counted = True
+
     def _new_run(self, job: Job, count: int, too_long: Collection[str]) -> Job:
         """Fills in the job's target, size, fault set and seed, and returns the job. `count` is the run's number."""
         plan, worker = self.plan, job.worker
@@ -239,7 +251,14 @@ class CampaignState:
             self._possible_probes[setup] = possible_probes(self.plan, job)
         sweeps, original = self.totals.sweeps, self.plan.target(job.target).original
         variants = [sweeps[target.name] for target in self.plan.targets if target.original == original]
-        job.probes = sweeps[job.target].choose(job, self._possible_probes[setup], time, variants)
+        options = self._possible_probes[setup]
+        options = options._replace(weights=self._left_to_labs(job, options.weights))
+        job.probes = sweeps[job.target].choose(job, options, time, variants)
+
+    def _left_to_labs(self, job: Job, weights: Mapping[str, float]) -> dict[str, float]:
+        """Returns the weights of those probes or fault pairs that no experiments cover for the job's target."""
+        covered = self.totals.left_to_experiments(self.plan.target(job.target).original)
+        return {name: weight for name, weight in weights.items() if name not in covered}
 
     def _choose_scenarios(self, job: Job, *, in_a_hurry: bool) -> None:
         """Sets the job's scenarios and pairs, and its need for spare hosts. `in_a_hurry` excludes long scenarios."""
@@ -248,10 +267,11 @@ class CampaignState:
             self._possible[setup] = possible_scenarios(self.plan, job)
             self._possible_pairs[setup] = possible_pairs(self.plan, job)
         names = [name for name in self._possible[setup] if not (in_a_hurry and takes_long(name))]
-        has_fast_variant = any(target.fast_variant_of == job.target for target in self.plan.targets)
+        has_fast_variant = self.plan.fast_variant(job.target) is not None
         swarm = self.totals.swarms[job.target]
         job.scenarios = swarm.choose(job, names, has_fast_variant=has_fast_variant)
-        job.pairs = swarm.choose_pairs(job, self._possible_pairs[setup], has_fast_variant=has_fast_variant)
+        pairs = self._left_to_labs(job, self._possible_pairs[setup])
+        job.pairs = swarm.choose_pairs(job, pairs, has_fast_variant=has_fast_variant)
         job.has_spares = any(self._possible[setup][name] for name in job.scenarios)
 
     def _canary(self, worker: str) -> Combination | None:
@@ -310,7 +330,9 @@ class CampaignState:
     def _log_outcome(self, job: Job, outcome: JobOutcome) -> None:
         """Logs one line with a finished run's settings and verdict."""
         label = f"{job.target}, {job.servers} servers, {job.faults}"
-        if job.canary:
+        if job.experiment:
+            label = f"{job.target}, {job.experiment}"
+        elif job.canary:
             label = f"self-test with the planted bug {job.bug}"
         elif job.bug:
             label += f", bug {job.bug}"

@@ -3,7 +3,7 @@
 A *worker* runs one job at a time. Each *ensemble* (a group of hosts in `[hosts] ensembles`) is one worker. An ensemble
 that is created on this machine has many workers, and as many of them are active as the machine can handle
 (`harness.runs.series.pool`). Each run on another machine (`jobs.remote`) gets a temporary worker too. One more
-worker replays and shrinks failures of the built-in server in the simulator.
+worker replays and shrinks failures of the built-in server in the simulator, and checks the runs of experiments.
 
 A run uses one lab. Only one shrink uses this machine's labs at a time. It begins with one lab, and gets each lab that
 becomes free until it has half of them.

@@ -33,7 +33,7 @@ from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.jobs.remote import cluster_noun, worker_cluster
 from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.outputs.webhook import url_of
-from onethrone.harness.campaign.planning import fast_targets, forecast, hints, plugin_options, time_limits
+from onethrone.harness.campaign.planning import experiments, fast_targets, forecast, hints, plugin_options, time_limits
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.extension import (
     target_traits,
@@ -321,7 +321,9 @@ def _start(options: _Options) -> int:
     expected = forecast.forecast(plan, plan.length_s)
     if options.dry_run:
         notes = [*forecast.describe_shortening(plan, expected), *forecast.describe_sweeps(plan, expected)]
-        return _print_forecast(expected, options.as_json, [*notes, *speeds, *hints.for_campaign(plan)])
+        return _print_forecast(
+            expected, options.as_json, [*notes, *experiments.notices(plan), *speeds, *hints.for_campaign(plan)]
+        )
     if options.own_hosts:
         plan = plans.with_consent(plan)
     url_of(plan)
@@ -331,7 +333,7 @@ def _start(options: _Options) -> int:
     progress.announce(_opening(plan))
     for notice in hints.notices(plan):
         progress.announce(notice)
-    for hint in hints.for_campaign(plan):
+    for hint in [*hints.for_campaign(plan), *experiments.notices(plan)]:
         progress.announce(hint)
     for line in speeds:
         progress.log(line)

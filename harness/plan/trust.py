@@ -254,6 +254,14 @@ def admit_folder(folder: Path, trust: Trust) -> None:
         raise Untrusted(folder, links)
 
 
+def is_sealed(path: Path) -> bool:
+    """Returns True if the run plan in `path` has this user's seal. Returns False if it is unreadable."""
+    try:
+        return _is_sealed(path, read(path, Plan), [])
+    except UsageError:
+        return False
+
+
 def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bool = True) -> None:
     """Writes a plan's TOML text, with a seal that marks it as this user's if it needs one. Raises OSError.
 

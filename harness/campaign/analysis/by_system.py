@@ -213,7 +213,7 @@ class SystemResult(NamedTuple):
     lacks_failover: bool = False
     """True if the system passed, but none of its runs tested a failover, with any timeouts."""
     tested_too_little: bool = False
-    """True if the system is inconclusive only because no run tested a required failover or membership change."""
+    """True if the system is inconclusive for its experiments, or as no run tested a failover or membership change."""
 
     @property
     def rate(self) -> Rate:
@@ -445,8 +445,21 @@ def results(
             outcome += f" {describe_errors(runs)}"
         untestable = totals.untestable.get(target, Untestable())
         rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup))
-    rows = [_require_enough_testing(plan, row, rows) for row in rows]
+    rows = [_require_enough_testing(plan, _require_experiments(plan, totals, row), rows) for row in rows]
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
+
+
+def _require_experiments(plan: CampaignPlan, totals: Totals, row: SystemResult) -> SystemResult:
+    """Returns `row`, but makes a target that has not failed inconclusive if its experiments do not let it pass."""
+    counts = totals.experiments.get(row.target)
+    if counts is None or row.word in ("failed", "expected"):
+        return row
+    why = counts.why_inconclusive(in_sentence(row.name))
+    if counts.failed and not totals.of(row.target, plan.fast_variant(row.target) or row.target).failed:
+        why = f"{quantity(counts.failed, 'experiment')} on {in_sentence(row.name)} failed, but no saved run shows that"
+    if why is None:
+        return row
+    return row._replace(word="inconclusive", outcome=f"{why[0].upper()}{why[1:]}.", tested_too_little=True)
 
 
 def _require_enough_testing(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:

@@ -147,6 +147,12 @@ class FailureDetails(NamedTuple):
         """The case with the fewest faults, or None if the failure has no shrunk case."""
         return min(self.cases, key=_smallness, default=None)
 
+    @property
+    def found_by(self) -> str:
+        """A sentence that names the experiment which first had the failure, or "" if that was a lab run."""
+        name = self.failure.first.experiment
+        return f'Found by the experiment "{name}".' if name else ""
+
     def lines(self, campaign: Path) -> list[str]:
         """Returns the failure's section of the campaign report as lines of text, without its heading and commands."""
         cases = [
@@ -156,7 +162,7 @@ class FailureDetails(NamedTuple):
         follow_up = f"{self.replay} {self.shrink}".strip()
         known = self.finding.sentence if self.finding else ""
         partial = symptoms.describe(self.missing_symptoms)
-        lines = [*map(str, self.failure.impact), *cases, follow_up, partial, str(self.example), known]
+        lines = [*map(str, self.failure.impact), self.found_by, *cases, follow_up, partial, str(self.example), known]
         return list(filter(None, lines))
 
 

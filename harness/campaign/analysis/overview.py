@@ -134,11 +134,13 @@ def _row(variants: list[SystemResult], totals: Totals, failures: list[SystemFail
     """
     runs, possible = totals.of(*(variant.target for variant in variants)), set[str]()
     covered = runs.coverage
-    probes = set(covered.probes)
+    probes: set[str] = set()
     for variant in variants:
         if not variant.bug:  # the faults of a run with a planted bug are not counted
             possible.update(totals.pairs.get(variant.target, ()))
             probes.update(totals.probes.get(variant.target, ()))
+    left_to_experiments = set().union(*(totals.left_to_experiments(variant.target) for variant in variants))
+    possible, probes = possible - left_to_experiments, (probes - left_to_experiments) | covered.probes.keys()
     possible = (possible | covered.pairs.keys()) & PAIRS.keys()  # another release may have had other pairs
     known_probes = frozenset(filter(probe_named, probes))
     probed = {name for name, reach in covered.probes.items() if reach.reached}

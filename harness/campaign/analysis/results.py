@@ -77,6 +77,16 @@ class CampaignResults:
         """The coverage of each system that has scenarios or snapshots, by name."""
         return {system.name: system.covered for system in self.overview if system.covered.sentence}
 
+    @property
+    def experiment_lines(self) -> list[str]:
+        """A line for each system with experiments, on how far they got. It names the system if there are several."""
+        counts = self.totals.experiments
+        return [
+            f"{each.name}: {counts[each.target]}" if len(self.overview) > 1 else str(counts[each.target])
+            for each in self.verdict.systems
+            if each.target in counts
+        ]
+
     def run_with(self, warning: SystemWarning) -> str:
         """Returns the folder of a warning's worst run, relative to the campaign, or "" if it is not on disk."""
         return failure_details.kept(self.folder, warning.counted.folder)

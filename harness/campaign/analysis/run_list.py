@@ -39,7 +39,7 @@ class CampaignRun(NamedTuple):
     runs_before: int = 0
     """How many runs had been counted when this one started. It ran in parallel with those that were counted since."""
     is_superseded: bool = False
-    """Whether the run was discarded, and no longer counts as inconclusive (`reruns`)."""
+    """Whether the run does not count as inconclusive: it was discarded (`reruns`), or is an inconclusive experiment."""
 
 
 class RunList:

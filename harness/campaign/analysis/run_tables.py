@@ -125,7 +125,7 @@ class RunTables:
 
     def _word(self, run: CampaignRun) -> str:
         """Returns a run's verdict for its row. A discarded run is "repeated" if superseded, or else "inconclusive"."""
-        return "repeated" if run.is_superseded else run.outcome.counted_as
+        return "repeated" if run.is_superseded and not run.job.is_experiment else run.outcome.counted_as
 
     def _row(self, run: CampaignRun) -> HostRunRow:
         """Returns a run's table row, with its verdict, length, counts, shortened summary, and folder if it was kept."""

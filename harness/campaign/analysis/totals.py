@@ -37,9 +37,11 @@ from onethrone.harness.campaign.analysis.failure_groups import (
 from onethrone.harness.campaign.analysis.reruns import DiscardedRuns, RepeatedRun, needs_rerun, repeated_runs
 from onethrone.harness.campaign.analysis.run_list import CampaignRun, RunList
 from onethrone.harness.campaign.jobs.coverage import SLOWEST_SHOWN, Coverage
+from onethrone.harness.campaign.jobs.experiment_counts import ExperimentCounts
 from onethrone.harness.campaign.jobs.fast_findings import Confirmations
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
 from onethrone.harness.campaign.journal import Job, Measure, UnixTime, job_of
+from onethrone.harness.campaign.planning.experiments import ExperimentSetup
 from onethrone.harness.campaign.planning.swarm import Swarm
 from onethrone.harness.campaign.planning.sweep import SweepProgress
 from onethrone.harness.systems import registry
@@ -145,6 +147,10 @@ class JournalState:
         """Target -> the pairs of faults that are possible for it."""
         self.probes: dict[str, list[str]] = {}
         """Target -> the probes that are possible for it."""
+        self.experiment_setups: dict[str, ExperimentSetup] = {}
+        """Target with normal timeouts -> how its experiments are run, if it has any."""
+        self.experiments: dict[str, ExperimentCounts] = {}
+        """Target with normal timeouts -> how far its experiments have got, or why it gets none."""
         self.sessions = 0
         self.started_at = self.last_at = 0.0
         self.active_s = 0.0
@@ -175,6 +181,7 @@ class JournalState:
         elif self.stop_reason is None and 0 < at - self.last_at < GAP_S:
             self.active_s += at - self.last_at
         self.last_at = at
+        self._feed_experiments(entry)
         if kind == "alive":
             self.rss_mb = max(self.rss_mb, entry["rss_mb"])
         elif kind == "disk":
@@ -185,6 +192,20 @@ class JournalState:
             self.stop_reason = entry["why"]
         else:
             self._feed_job(kind, entry, at)
+
+    def _feed_experiments(self, entry: dict[str, Any]) -> None:
+        """Applies what an entry of any kind says about experiments."""
+        if "setups" in entry:
+            self.experiment_setups |= msgspec.convert(entry["setups"], dict[str, ExperimentSetup])
+            self.experiments = dict.fromkeys(self.experiment_setups, ExperimentCounts()) | self.experiments
+        if "experiments" in entry:
+            self.experiments |= msgspec.convert(entry["experiments"], dict[str, ExperimentCounts])
+
+    def left_to_experiments(self, original: str) -> set[str]:
+        """Returns the probes and fault pairs that the lab runs of this target and of its fast variant leave out."""
+        if original not in self.experiment_setups or self.experiments[original].have_given_up:
+            return set()
+        return set(self.experiment_setups[original].replaces)
 
     def _feed_job(self, kind: str, entry: dict[str, Any], at: float) -> None:
         """Applies an entry that says that a job was planned, started, lost, ended, counted or deleted."""
@@ -217,13 +238,13 @@ class JournalState:
 
     def _plan(self, job: Job) -> None:
         """Adds a planned job to the pending jobs. An ordinary run also advances its worker's rotation."""
-        self.pending[job.id] = PendingJob(job)
+        self.pending[job.id] = PendingJob(job, exited=job.is_experiment)
         if job.is_run:
             self.planned += 1
             self.aborted.pop(job.replaces, None)
             if job.confirms:
                 self.originals |= {run.job.target: job.target for run in self.runs if run.job.id == job.confirms}
-            if not (job.canary or job.is_boot_check or job.is_repeat or job.replaces):
+            if not (job.canary or job.is_boot_check or job.is_experiment or job.is_repeat or job.replaces):
                 self.assigned[job.worker] = self.assigned.get(job.worker, 0) + 1
                 self.sweeps[job.target].plan(job)
                 if not job.probes:
@@ -307,7 +328,9 @@ class Totals(JournalState):
             summary = f"FAILED: also reproduced with your normal timeouts. The run's own result was: {outcome.summary}"
             suspected = replace(outcome.suspected, came_back=1, codes=self.reproduced[run.job.id].codes)
             outcome = replace(outcome, verdict="failed", summary=summary, suspected=suspected)
-        return run._replace(outcome=outcome, is_superseded=run.job.id in self.superseded)
+        # Among thousands of experiments, some are always inconclusive. Their share decides (`ExperimentCounts`).
+        is_only_example = run.job.is_experiment and outcome.verdict == "inconclusive" and not outcome.error
+        return run._replace(outcome=outcome, is_superseded=is_only_example or run.job.id in self.superseded)
 
     @cached_property
     def overall(self) -> RunList:

@@ -31,6 +31,7 @@ from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types, fault_types_of, standalone_plugins
+from onethrone.nemesis.sweep import probe_named
 
 ALL = "All systems"
 TOO_SHORT = "the campaign is too short for runs of that length"
@@ -149,11 +150,21 @@ def _untested_items(
     yield from (("fault", name, why) for name, why in untestable.faults.items())
     fault_sets = [plan.fault_sets[name] or default_fault_types() for name in plans.fault_sets_of(plan, target)]
     planned = totals.fault_types.get(target.name) or set().union(*fault_sets)
-    yield from (item for item in _untested_faults(planned, covered) if has_runs and item[1] not in untestable.faults)
+    explained = untestable.faults.keys() | _swept_by_experiments(target, totals)
+    yield from (item for item in _untested_faults(planned, covered) if has_runs and item[1] not in explained)
     yield from _untested_scenarios(planned, covered)
     yield from (("guarantee", name, why) for name, why in untestable.declarable.items())
     untried = dict.fromkeys(name for row in rows for name in row.counts.untried)
     yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested_guarantees(rows, verdict))
+
+
+def _swept_by_experiments(target: Target, totals: Totals) -> set[str]:
+    """Returns the fault types of the probes that the target's experiments replace, once their sweep is complete."""
+    counts = totals.experiments.get(target.original)
+    if counts is None or not counts.is_sweep_complete or counts.untested > counts.tested:
+        return set()
+    probes = filter(None, map(probe_named, totals.left_to_experiments(target.original)))
+    return {probe.fault_type for probe in probes}
 
 
 def _why_only_shortened(target: Target, totals: Totals) -> str:

@@ -7,7 +7,7 @@ The first of these that applies is the verdict:
 *   INCONCLUSIVE: nothing ran; a run is inconclusive; many runs were discarded; a worker or a target completed no run;
     the self-test did not find its planted bug; a target that has a planted bug, or expects a violation, showed none;
     the harness has failed in self-test runs since the bug was last found; the campaign stopped early; or, with the
-    default faults, no run of some system tested a failover.
+    default faults, no run of some system tested a failover; a target's experiments died, or mostly tested nothing.
 *   PASSED WITH WARNINGS: a run had a warning. The exit code is still 0.
 *   PASSED: none of the above.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from onethrone.harness.campaign import host_shrink
 from onethrone.harness.campaign.analysis.totals import TIME_UP, PendingJob
 from onethrone.harness.campaign.control.disk import DiskWatch
+from onethrone.harness.campaign.control.experiments import CampaignExperiments
 from onethrone.harness.campaign.control.session import CampaignSession
 from onethrone.harness.campaign.control.shrinks import ShrinkQueue
 from onethrone.harness.campaign.control.supervisor import JobSupervisor
@@ -34,10 +35,16 @@ class JobDispatcher:
     """Assigns jobs to workers, as far as the time, the disk and the machine's capacity allow."""
 
     def __init__(
-        self, session: CampaignSession, disk: DiskWatch, shrinks: ShrinkQueue, supervisor: JobSupervisor
+        self,
+        session: CampaignSession,
+        disk: DiskWatch,
+        shrinks: ShrinkQueue,
+        supervisor: JobSupervisor,
+        experiments: CampaignExperiments,
     ) -> None:
         self._session, self._state = session, session.state
         self._disk, self._shrinks, self._supervisor = disk, shrinks, supervisor
+        self._experiments = experiments
 
     def assign_all(self) -> None:
         """Gives a job to each idle worker, as far as its pool allows. Workers that have waited longest go first."""
@@ -45,6 +52,8 @@ class JobDispatcher:
         for worker in sorted(idle, key=lambda each: each.started_at):
             if worker.pool is None:
                 self._assign(worker)
+            elif self._experiments.have_priority(worker.name):
+                continue
             elif self._has_room(worker.pool) or self._starts_at_once(worker.name):
                 self._use_free_lab(worker, worker.pool)
 
@@ -71,7 +80,8 @@ class JobDispatcher:
         has_starved_rerun = any(
             name in repeats and repeats[name].outcome.starved for name in being_rerun(self._session.workers)
         )
-        return pool.has_room(labs_in_use(self._session.workers), has_starved_rerun=has_starved_rerun)
+        running, shared = labs_in_use(self._session.workers), self._experiments.shared_machine()
+        return pool.has_room(running, has_starved_rerun=has_starved_rerun, shared=shared)
 
     def _starts_at_once(self, ensemble: str) -> bool:
         """Returns True if the next run on this group of hosts may start without waiting for spare CPU capacity.
@@ -136,7 +146,7 @@ class JobDispatcher:
                     target: self._session.sweep.time_for(length, turns) for target, length in lengths.items()
                 }
                 self._supervisor.start(worker, self._state.next_run(worker.name, too_long, hurried, sweep_times))
-        elif not self._shrinks.waiting() and all(
+        elif not (self._shrinks.waiting() or self._experiments.children) and all(
             not other.has_hosts or (other.shared.out_of_time and not other.child) for other in self._session.workers
         ):
             needs_s = min((length.shortest_s + length.overhead_s for length in lengths.values()), default=0)
@@ -156,6 +166,8 @@ class JobDispatcher:
                 and self._session.stop_reason in ("", TIME_UP)
                 and self._has_time_to_follow_up(pending)
             )
+        if job.is_experiment:  # its check needs no hosts, so it does not wait for a lab
+            return not worker.has_hosts and self._has_time_to_follow_up(pending)
         if worker.name != job.worker:
             return False
         return self._has_time_to_follow_up(pending) if pending.exited else self._may_run(job, worker, now)

@@ -13,6 +13,7 @@ from onethrone.harness.campaign.control.disk import DISK_FULL, DiskWatch
 from onethrone.harness.campaign.control.processes import JobProcesses
 from onethrone.harness.campaign.control.session import CampaignSession, announce
 from onethrone.harness.campaign.control.shrinks import ShrinkQueue
+from onethrone.harness.campaign.jobs import experiment_runs
 from onethrone.harness.campaign.jobs import outcome as outcomes
 from onethrone.harness.campaign.jobs.launcher import CHECK_OUT, JobLauncher, backoff_s, own_outcome
 from onethrone.harness.campaign.jobs.outcome import JobOutcome
@@ -55,6 +56,8 @@ class JobSupervisor:
         folder = self._session.folder_of(job)
         try:
             folder.mkdir(parents=True, exist_ok=True)
+            if job.is_experiment:
+                experiment_runs.move_in(self._session.folder, job, folder)
             if worker.is_checking:
                 worker.child = self._launcher.start_check(folder, pending.code, pending.why)
             else:

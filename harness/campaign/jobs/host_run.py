@@ -18,6 +18,7 @@ hung, the harness or the hosts failed, the disk was full, or the machine was sus
     have had another violation, or is a rerun itself.
 6.  The warnings of a run that did not complete count, except for those that the rest of the run could have explained.
 7.  An aborted run keeps its outages too. If it may have violated a guarantee, it is discarded instead, and so rerun.
+8.  An experiment is never discarded, because another experiment costs far less than a rerun in a lab.
 
 Example: a run is killed in its fault phase. If two servers had led the same epoch by then, the run has failed.
 Otherwise it is discarded.
@@ -55,6 +56,7 @@ from onethrone.harness.results.verdict_file import recheck
 from onethrone.harness.runs.series import pool
 from onethrone.harness.runs.series.child import exit_reason
 from onethrone.harness.runs.series.process import Ending, ending_of
+from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.process import exit_codes, signals
 
 COMPACT_FILES = (
@@ -123,7 +125,7 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
     is_short = spec.is_shortened or any(reason.code == OUT_OF_TIME for reason in reasons)
     if ending == "aborted" and not is_violated:
         outcome.verdict = "aborted"
-    elif not is_violated and (cause := _why_discarded(why, reported, reasons)):
+    elif not (is_violated or spec.job.is_experiment) and (cause := _why_discarded(why, reported, reasons)):
         outcome.verdict, outcome.error = "discarded", cause
     elif verdict is None:
         outcome.error = why
@@ -148,6 +150,8 @@ def check_run(campaign: Path, folder: Path, ending: str, why: str, verdict: Verd
 def unsaved_failure(campaign: Path, plan: CampaignPlan, job: Job) -> JobOutcome | None:
     """Returns the outcome of a run that saved none, if its history proves a violation. Writes nothing."""
     folder = campaign / "runs" / job.id
+    if job.is_experiment and run_folder(folder) is None:  # it is only moved there for its check
+        folder = files.subfolder(campaign, job.run) or folder
     run = run_folder(folder)
     if run is None or not _has_history(run):
         return None
@@ -234,7 +238,7 @@ def _record_verdict(verdict: Verdict, plan: CampaignPlan, job: Job, outcome: Job
     if verdict.valid is False:
         outcome.verdict = "failed"
         outcome.failure = failure_of(verdict, plan.target(job.target), job.bug, job.seed)
-        outcome.failure.folder = outcome.folder
+        outcome.failure.folder, outcome.failure.experiment = outcome.folder, job.experiment
     elif is_complete and verdict.valid_in_campaign is True:
         outcome.verdict = "passed"
     elif is_complete and {reason.code for reason in verdict.inconclusive} - {OUT_OF_TIME, UNTESTED} == {UNCONFIRMED}:

@@ -92,6 +92,8 @@ class Failure(msgspec.Struct, omit_defaults=True):
     """The title of that bug."""
     probe: str = ""
     """The probe that the run was in when it failed (`coverage.failed_probe`), if any. It need not be the cause."""
+    experiment: str = ""
+    """The name of the experiment that the run was, if it was one."""
 
     def guarantee_of(self, code: str) -> str | None:
         """Returns the built-in guarantee under which this run reports a code, or None if the code is not built in."""

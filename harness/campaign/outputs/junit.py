@@ -89,6 +89,7 @@ def _add_runs_suite(suites: ET.Element, results: CampaignResults) -> None:
             continue
         bug = f", planted bug {job.bug}" if job.bug else ""
         name = f"{job.id}: {job.target}, {job.servers} servers, {job.fault_set}, seed {job.seed}{bug}"
+        name += f", {job.experiment}" if job.experiment else ""
         name += f", rerun of {job.repeats}" if job.repeats else ""
         case = add_case(suite, name, "hosts", row.seconds)
         if row.word == "failed" and job.target in verdict.expected:
@@ -100,11 +101,11 @@ def _add_runs_suite(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "skipped", f"{results.totals.repeats[job.id]}.", row.folder)
         elif row.harness:
             add_result(case, "error", row.harness, row.folder, "harness")
-        elif row.word == "inconclusive":
+        elif row.word == "inconclusive" and not job.is_experiment:  # of experiments, only the share matters
             add_result(case, "error", row.summary, row.folder, "inconclusive")
         elif row.word == "warnings":
             ET.SubElement(case, "system-out").text = xml_safe(f"{row.summary}\n{row.folder}")
-        elif row.word in ("aborted", "unconfirmed"):
+        elif row.word in ("aborted", "unconfirmed", "inconclusive"):
             reason = "the campaign was stopped during this run" if row.word == "aborted" else row.summary
             add_result(case, "skipped", reason, row.folder)
 

@@ -26,6 +26,7 @@ from onethrone.harness.campaign.analysis.run_tables import PROBLEMS_MAX, RunProb
 from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Histogram
+from onethrone.harness.campaign.jobs.experiment_counts import ExperimentCounts
 from onethrone.harness.campaign.planning.plan import CampaignPlan
 from onethrone.harness.report.formatting import visible
 from onethrone.harness.results import version
@@ -105,6 +106,8 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
         "longest": msgspec.to_builtins(counts.longest),
         "untestable": msgspec.to_builtins(system.untestable),
     }
+    if experiments := results.totals.experiments.get(system.target):
+        fields["experiments"] = _experiments(experiments)
     if counts.warnings:
         fields["warnings"] = [warning_fields(results, warning) for warning in system.warnings]
     if counts.downtimes:
@@ -120,6 +123,19 @@ def system_fields(results: CampaignResults, system: SystemResult) -> dict[str, A
     if counts.fault_impact.runs:
         fields["fault_impact"] = msgspec.structs.asdict(counts.fault_impact)
     return fields
+
+
+def _experiments(counts: ExperimentCounts) -> dict[str, Any]:
+    """Returns the JSON for how far a target's experiments got."""
+    return {
+        "summary": str(counts),
+        "tested": counts.tested,
+        "verdicts": counts.verdicts,
+        "sweep_size": counts.sweep_size,
+        "sweep_finished": counts.sweep_finished,
+        "restarts": counts.restarts,
+        "error": counts.error,
+    }
 
 
 def warning_fields(results: CampaignResults, warning: SystemWarning) -> dict[str, Any]:
@@ -161,6 +177,7 @@ def failure_fields(details: FailureDetails) -> dict[str, Any]:
         "cases": [_case(each) for each in details.cases],
         "groups": [group.id for group in failure.groups],
         "folder": first.folder,
+        **({"experiment": first.experiment} if first.experiment else {}),
     }
 
 

@@ -47,12 +47,13 @@ def status(totals: Totals) -> str:
     runs = f"{quantity(counts.completed, 'run')}, {verdicts or ('all passed' if counts.passed > 1 else 'passed')}"
     shrinking = join_with_and(list(dict.fromkeys(job.group for job in jobs if job.kind == "shrink")))
     running = sum(job.is_run for job in jobs)
+    experiments = [each.progress for each in totals.experiments.values() if not each.why_impossible]
     activities = [
         f"{running} running" if running else "",
         shrinking and f"shrinking {shrinking}",
         totals.no_room and f"waiting for disk space: {totals.no_room}",
     ]
-    return "; ".join(filter(None, [runs if counts.completed else "no run has finished yet", *activities]))
+    return "; ".join(filter(None, [runs if counts.completed else "no run has finished yet", *activities, *experiments]))
 
 
 def result(results: CampaignResults, *, verbose: bool = False) -> str:
@@ -73,6 +74,7 @@ def result(results: CampaignResults, *, verbose: bool = False) -> str:
         ("Changes", _changes(results, verbose=verbose)),
         ("Runs", list(_runs(results))),
         ("Tested", _tested(results)),
+        ("Search", results.experiment_lines),
     ]
     if verbose:
         rows += _details(results)
@@ -107,7 +109,7 @@ def _failure_row(about: FailureDetails, shown: list[FailureDetails]) -> Row:
         causes.append("The original run had more problems than that case (-v lists them).")
     test = "That case is saved as a regression test for pytest." if fewest and fewest.case.test else ""
     known = about.finding.sentence if about.finding else ""
-    return f"Failure {failure.id}", [" ".join(sentences), " ".join(causes), test, known]
+    return f"Failure {failure.id}", [" ".join(sentences), about.found_by, " ".join(causes), test, known]
 
 
 def _describe_result(smallest: SmallestCase) -> str:

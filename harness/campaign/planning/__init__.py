@@ -4,6 +4,7 @@ plan, plan_template, fast_targets   the campaign's TOML file, and its targets
 host_check, first_runs              find problems while the user is still watching
 forecast, run_count, lab_cost       estimate what will run
 rotation, sweep, swarm              the next run's target, and its probes or scenarios
+experiments                         the targets that also get experiments
 time_limits                         the next run's length
 job_plan, confirmation              the plan of one run, and of a rerun with normal timeouts
 extension, plugin_options, hints    what plug-ins add

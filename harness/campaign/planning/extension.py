@@ -52,6 +52,26 @@ class ForecastPart(msgspec.Struct, frozen=True):
         return []
 
 
+@dataclass(frozen=True)
+class Experiments:
+    """A plug-in's offer to run experiments on a target (`harness.campaign.jobs.experiment_log`).
+
+    Attributes:
+        module: The module that runs them. A child process calls its `main` with a list that holds their folder.
+        replaces: The names of the probes and fault pairs that they cover, which the target's lab runs then leave out.
+    """
+
+    module: str
+    replaces: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True)
+class NoExperiments:
+    """Why a target gets no experiments, although its plug-in has them for other targets."""
+
+    why: str
+
+
 class CampaignPlanning:
     """A plug-in's part in planning a campaign. `run` is a sample run of one target. The defaults change nothing."""
 
@@ -83,6 +103,10 @@ class CampaignPlanning:
 
     def forecast(self, run: Plan) -> ForecastPart | None:
         """Returns what the plug-in adds to the target's forecast."""
+        return None
+
+    def experiments(self, run: Plan) -> Experiments | NoExperiments | None:
+        """Returns the target's experiments, which may inject only the faults that `run` allows, or why it has none."""
         return None
 
 

@@ -12,6 +12,7 @@ The rules:
 3.  Every system gets the same share of the machine, so a system with cheap labs gets more of them (`lab_cost`).
 4.  A short campaign is mostly for the variants. An original is left out if one run would take more than half of the
     campaign, or if the first runs of the originals would take more than `ORIGINALS_SHARE_MAX` of the machine.
+    An original with experiments always stays, because they are short, and need its normal timeouts.
 
 Example: etcd's runs take 132 s with their labs, and those of `etcd-fast` 72 s. So `etcd-fast` gets a share of 7.
 """
@@ -24,7 +25,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from onethrone.harness.campaign.planning import lab_cost
+from onethrone.harness.campaign.planning import experiments, lab_cost
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.extension import (
     target_traits,
@@ -78,7 +79,8 @@ def with_fast_variants(plan: CampaignPlan, wanted: float | None) -> tuple[Campai
         return plan, notices
     plan = replace(plan, targets=(*variants.values(), *plan.targets))
     costs = _costs_of(plan)
-    left_out = list(_too_long(costs, variants.keys(), plan.length_s))
+    with_experiments = experiments.setups(plan)
+    left_out = list(_too_long(costs, [name for name in variants if name not in with_experiments], plan.length_s))
     notices += [
         f"{name} will not be tested with its normal timeouts: the campaign is too short for runs "
         f"that take about {durations.text(costs[name].takes_s)} each"

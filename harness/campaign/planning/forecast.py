@@ -16,7 +16,7 @@ from onethrone.checker.conclusions.summary import Untestable
 from onethrone.checker.model.election_kinds import AMONG_SERVERS
 from onethrone.checker.text.plural import plural
 from onethrone.extension import NO_PARTS, Parts
-from onethrone.harness.campaign.planning import lab_cost, sweep
+from onethrone.harness.campaign.planning import experiments, lab_cost, sweep
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.extension import (
     ForecastPart,
@@ -176,7 +176,14 @@ def fault_types(plan: CampaignPlan) -> dict[str, list[str]]:
 
 def describe_sweeps(plan: CampaignPlan, expected: Forecast) -> Iterator[str]:
     """Yields a line for each system: how many of its single faults there is time to probe, or why it has no sweep."""
+    setups = experiments.setups(plan)
     for name in dict.fromkeys(target.original for target in plan.targets):
+        if name in setups:
+            yield (
+                f"{name} starts with a sweep of experiments, whose size is known after about a minute. "
+                "Lab runs wait for it, and then get a third of the machine, so there will be fewer than estimated here."
+            )
+            continue
         variants = {each.name: each for each in expected.targets if plan.target(each.name).original == name}
         options = [(job.target, possible_probes(plan, job)) for job in sample_jobs(plan) if job.target in variants]
         possible = {probe for _, own in options for probe in own.weights}

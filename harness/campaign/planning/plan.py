@@ -338,6 +338,10 @@ class CampaignPlan(msgspec.Struct, frozen=True):
         """Returns the target with this name from `all_targets`. The target must exist."""
         return next(target for target in self.all_targets if target.name == name)
 
+    def fast_variant(self, name: str) -> str | None:
+        """Returns the name of this target's copy with shortened timeouts, or None if it has none."""
+        return next((target.name for target in self.targets if target.fast_variant_of == name), None)
+
 
 def seconds_of(text: str, where: str) -> float:
     """Parses a duration such as "90s", "8h" or "2d" into seconds. Raises UsageError if invalid or over 30 days."""

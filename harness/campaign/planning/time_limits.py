@@ -32,6 +32,7 @@ from collections import deque
 from functools import cached_property
 
 from onethrone.harness import UsageError
+from onethrone.harness.campaign.planning import experiments
 from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.first_runs import labs_at_start
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
@@ -187,8 +188,9 @@ def _first_runs_done_s(plan: CampaignPlan, limits_s: dict[str, float]) -> dict[s
     `limits_s` has each target's time limit per run. The result is by target name, or None if no target is late.
     """
     done_s: dict[str, float] = {}
+    not_needing_labs = experiments.not_needing_labs(plan)
     for ensemble in plan.hosts.ensembles:
-        targets = targets_on(plan, ensemble)
+        targets = [target for target in targets_on(plan, ensemble) if target.name not in not_needing_labs]
         self_test = [target for target in targets if registry.is_simulated(target.system_name)][:1]
         free_at_s = [0.0] * max(1, labs_at_start(plan, ensemble))
         for position, target in enumerate([*self_test, *targets]):

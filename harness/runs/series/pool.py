@@ -28,6 +28,8 @@ The rules:
 7.  While a run that was lost to starvation is rerun, a whole core of the budget stays free. A busy machine can hide a
     real outage behind the servers' waits for a CPU, and a rerun under the same load would hide it again.
 8.  If the user gave a number with `--jobs`, that is the limit, regardless of the load.
+9.  If other work takes whatever CPU time is free, the load says nothing about the labs (`SharedMachine`). They then get
+    a fixed share of the budget, and each is taken to cost what the caller estimates.
 
 Example: two cores give a budget of 1.7. Three labs use 1.2 cores, so a fourth starts. Four use 1.6, so a fifth waits.
 
@@ -104,6 +106,13 @@ def comes_closer(used_cores: float, lab_cores: float, budget_cores: float) -> bo
     return used_cores + lab_cores / 2 <= budget_cores
 
 
+class SharedMachine(NamedTuple):
+    """The labs' `share` of the CPU budget while other work fills the machine, and the estimated cores of one lab."""
+
+    share: float
+    lab_cores: float
+
+
 class _Sample(NamedTuple):
     """A measurement that covers the `length_s` seconds before `at_s`, in which `labs` labs were running."""
 
@@ -152,7 +161,7 @@ class LabPool:
         """How many cores the machine may keep busy at present."""
         return BUSY * self._machine.cores * self._overload_factor * self._loss_factor
 
-    def has_room(self, running: int, *, has_starved_rerun: bool = False) -> bool:
+    def has_room(self, running: int, *, has_starved_rerun: bool = False, shared: SharedMachine | None = None) -> bool:
         """Returns True if another lab may start while `running` labs are already running.
 
         `has_starved_rerun` says that one of them repeats a run that was lost for lack of CPU time.
@@ -167,7 +176,8 @@ class LabPool:
             return True
         is_spaced = now - self._started_at >= SPACING_CORE_S / self._machine.cores
         budget_cores = self.budget_cores - (RERUN_SPARE_CORES if has_starved_rerun else 0.0)
-        return running < self.maximum and is_spaced and self._has_cores(running, budget_cores) and self._has_memory()
+        has_cores = self._has_cores(running, budget_cores, shared)
+        return running < self.maximum and is_spaced and has_cores and self._has_memory()
 
     def started(self) -> None:
         """Records that a lab has started, so that the next start is delayed and memory is reserved."""
@@ -188,7 +198,7 @@ class LabPool:
         else:
             self._loss_factor = min(1.0, self._loss_factor / LOSS_FACTOR ** (1 / GOOD_RUNS_PER_LOSS))
 
-    def _has_cores(self, running: int, budget_cores: float) -> bool:
+    def _has_cores(self, running: int, budget_cores: float, shared: SharedMachine | None) -> bool:
         """Returns True if the CPU budget has room for at least half of one more lab of the average cost.
 
         Returns False if the load has not been measured yet, or if too many threads are waiting for a CPU.
@@ -196,6 +206,8 @@ class LabPool:
         averages = self._averages
         if averages is None or averages.queue_per_core > QUEUE_MAX:
             return False
+        if shared is not None:
+            return comes_closer(running * shared.lab_cores, shared.lab_cores, shared.share * budget_cores)
         used_cores = max(averages.used_cores, running * averages.lab_cores)
         return comes_closer(used_cores, averages.lab_cores, budget_cores)
 
