@@ -120,7 +120,7 @@ def show(bugs: Sequence[Bug], made: Sequence[Attempt]) -> int:
     found = [name for name, attempt in last.items() if attempt.is_found]
     expected = [bug.name for bug in bugs if bug.name in last and should_find(bug, last[bug.name])]
     # A fixed release can have other bugs. If that is why a bug is a known miss, its failed control is no news.
-    known = {bug.name for bug in bugs if bug.control_repeats_search and not bug.is_expected}
+    known = {bug.name for bug in bugs if not (bug.is_planted or bug.is_expected)}
     failed = [name for name, attempt in last.items() if FAILED in attempt.controls and name not in known]
     problems = [f"the control of {name} failed" for name in failed]
     if len(found) < len(expected):

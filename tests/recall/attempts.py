@@ -40,13 +40,14 @@ class Attempt(msgspec.Struct, omit_defaults=True):
     violations: list[str] = []
     """Those of that run, each as "guarantee (code)", the earliest first."""
     controls: list[str] = []
-    """The result of each run of the control on the find's schedule, or of its search of the fixed release."""
+    """The result of each run of the control on the find's schedule.  See the README for the oldest attempts."""
     error: str = ""
     """Why the attempt did not finish."""
 
     @property
     def is_found(self) -> bool:
-        return bool(self.find) and not self.error and self.controls[-1:] in ([], [PASSED])
+        has_passed_control = PASSED in self.controls and FAILED not in self.controls
+        return bool(self.find) and not self.error and (has_passed_control or not self.controls)
 
     def settles(self, way: str, budget_s: float) -> bool:
         """Whether it makes such an attempt unnecessary."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from onethrone.checker import history
 from onethrone.harness.results.timeline.timeline import Timeline
@@ -38,16 +38,12 @@ class Bug:
     """The length of its campaign."""
     is_expected: bool = False
     """Whether a campaign of that length is expected to find it."""
-    control_repeats_search: bool = False
-    """Whether the control is a whole search with the same seed, instead of one run on the find's schedule."""
+    is_planted: bool = False
+    """Whether the control is the same program with the bug switched off, rather than a fixed release."""
 
     @property
     def options(self) -> list[str]:
         return ["--system", self.system, *(["--set", self.setting] if self.setting else []), *self.more_options]
-
-    def on_fixed_release(self) -> Bug:
-        """Returns the bug that a control searches for.  That search has no control of its own."""
-        return replace(self, setting=self.cure, cure="", control_repeats_search=False)
 
     def shows_in(self, run: Run) -> bool:
         return run.verdict.valid is False and (self.symptom is None or self.symptom(run))
@@ -131,7 +127,7 @@ def bug_of(name: str, library: str, recipe: libraries.Recipe) -> Bug:
         more_options=tuple(option.format(build=build) for option in mutant.options),
         budget_s=mutant.minutes * 60,
         is_expected=mutant.expected,
-        control_repeats_search=not is_planted,
+        is_planted=is_planted,
     )
 
 

@@ -6,10 +6,11 @@ The rules:
     timeouts whose violation is unconfirmed: the campaign repeats it with normal timeouts, and that may be a find.
 2.  A campaign is interrupted at its first find, or if it overruns its length by more than `--for` allows.
     It then checks the runs that it had to stop, and those may be finds too.
-3.  The control repeats the find's plan and schedule without the bug.  It passes if it is no find, and not unknown.
-    Only an unknown control gets another try.
-4.  For a real bug in a recipe, the control instead repeats the whole search on the fixed release, once.  It passes if
-    that search has no find, and at least one of its runs passed.
+3.  The control repeats the find's plan and schedule without the bug.  For a planted bug, it passes if it is no find,
+    and not unknown.  Only an unknown control gets another try.
+4.  For a real bug, the control runs on the fixed release, which may have other bugs.  So it fails only if it has the
+    same symptom: one of the find's types of violation.  That may depend on timing, so it runs `REAL_CONTROLS` times.
+    The find counts if no run fails, and one passes.
 
 Example: the third run of a campaign loses a write.  So does the control, and the find is not counted.
 """
@@ -23,7 +24,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from onethrone.harness.results import verdict_file
@@ -33,10 +34,9 @@ from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, Attemp
 from tests.recall.bugs import Bug
 
 DEFAULT_RUNS = CONTROL_TRIES = 2
+REAL_CONTROLS = 3
 POLL_S = 1.0
 VERDICT_FILE = "results.json"
-CONTROL = "control"
-"""The subfolder for a search of the fixed release."""
 RUN_S, STOP_S = 1200, 180
 """Maximum number of seconds for a run, and for a command to end after SIGINT."""
 
@@ -45,20 +45,17 @@ class SearchError(Exception):
     """The attempt says nothing about the bug."""
 
 
-def control_result(bug: Bug, control: Run) -> str:
-    """A real release may violate a guarantee through another bug."""
-    return (
-        FAILED if bug.shows_in(control) else INCONCLUSIVE if control.verdict.valid_in_campaign == "unknown" else PASSED
-    )
+def violations_of(run: Run) -> list[str]:
+    """Returns the run's types of violation, each as "guarantee (code)", the earliest first."""
+    return list(dict.fromkeys(f"{each.guarantee} ({each.code})" for each in run.verdict.violations))
 
 
-def repeated_search_result(control: Attempt) -> str:
-    """Returns the result of a control that searched the fixed release.  Raises SearchError if it did not finish."""
-    if control.error:
-        raise SearchError(control.error)
-    if control.find:
+def control_result(bug: Bug, control: Run, found: Collection[str]) -> str:
+    """Returns the result of one run of the control.  `found` are the `violations_of` the find."""
+    has_same_symptom = not set(found).isdisjoint(violations_of(control))
+    if bug.shows_in(control) and (bug.is_planted or has_same_symptom):
         return FAILED
-    return PASSED if PASSED in control.runs else INCONCLUSIVE
+    return INCONCLUSIVE if control.verdict.valid_in_campaign == "unknown" else PASSED
 
 
 def checked_runs(folder: Path) -> Iterator[Path]:
@@ -84,9 +81,7 @@ class Search:
                 self._run_campaign()
             else:
                 self._run_defaults()
-            if self._attempt.find and self._bug.control_repeats_search:
-                self._search_fixed_release()
-            elif self._attempt.find and self._bug.cure:
+            if self._attempt.find and self._bug.cure:
                 self._run_control()
         except SearchError as error:
             self._attempt.error = str(error)
@@ -111,7 +106,7 @@ class Search:
         attempt.took_s = round(time.monotonic() - self._started, 1)
         if self._bug.shows_in(run):
             attempt.find = str(run.folder.relative_to(self._folder))
-            attempt.violations = list(dict.fromkeys(f"{each.guarantee} ({each.code})" for each in verdict.violations))
+            attempt.violations = violations_of(run)
 
     def _run_campaign(self) -> None:
         attempt = self._attempt
@@ -134,19 +129,14 @@ class Search:
                 break
 
     def _run_control(self) -> None:
-        options = ["--schedule", str(self._folder / self._attempt.find), "--set", self._bug.cure]
-        for number in range(1, CONTROL_TRIES + 1):
-            self._attempt.controls.append(control_result(self._bug, self._run_once(f"control-{number}", *options)))
-            if self._attempt.controls[-1] != INCONCLUSIVE:
+        bug, attempt = self._bug, self._attempt
+        options = ["--schedule", str(self._folder / attempt.find), "--set", bug.cure]
+        tries = CONTROL_TRIES if bug.is_planted else REAL_CONTROLS
+        for number in range(1, tries + 1):
+            result = control_result(bug, self._run_once(f"control-{number}", *options), attempt.violations)
+            attempt.controls.append(result)
+            if result == FAILED or (result == PASSED and bug.is_planted):
                 break
-
-    def _search_fixed_release(self) -> None:
-        attempt, folder = self._attempt, self._folder / CONTROL
-        control = Attempt(attempt.bug, attempt.way, attempt.budget_s, attempt.seed, jobs=attempt.jobs)
-        control.folder = f"{attempt.folder}/{CONTROL}"
-        folder.mkdir()
-        Search(self._bug.on_fixed_release(), control, folder, self._interrupted).run()
-        attempt.controls.append(repeated_search_result(control))
 
     def _run_once(self, name: str, *options: str) -> Run:
         with self._command(name, "run", *options) as process:

@@ -19,9 +19,9 @@ from tests.recall import attempts, libraries
 from tests.recall.__main__ import FILE, RECORDED, choose, main, parse, show, unsettled
 from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, RUNS, Attempt
 from tests.recall.bugs import REAL_BUGS, Bug, bug_of, known_bugs
-from tests.recall.search import Search, SearchError, control_result, repeated_search_result
+from tests.recall.search import Search, control_result
 
-MUTANT = Bug("planted", "library", 1, "library.toml")
+MUTANT = Bug("planted", "library", 1, "library.toml", is_planted=True)
 LOSES_WRITES = replace(MUTANT, symptom=lambda run: "durability" in run.verdict.violated)
 GOOD, CUT_OFF = "good-run", "inconclusive-cut-off"
 TWO_LEADERS, LOST = "bad-two-leaders-in-one-epoch", "bad-acknowledged-value-lost"
@@ -87,7 +87,7 @@ def test_a_real_bug_is_not_credited_with_the_violation_of_another() -> None:
     ],
 )
 def test_a_find_counts_only_if_its_control_passes(bug: Bug, history: str, result: str) -> None:
-    assert control_result(bug, run_of(history)) == result
+    assert control_result(bug, run_of(history), []) == result
     assert Attempt(bug.name, RUNS, 0, find="run", controls=[result]).is_found == (result == PASSED)
 
 
@@ -98,12 +98,9 @@ def bug_in_recipe(keys: str, folder: Path) -> Bug:
 
 def test_the_control_of_a_real_bug_in_a_recipe_differs_only_in_its_release(tmp_path: Path) -> None:
     bug = bug_in_recipe(f'{RELEASES}options = ["--set", "lock=fair"]', tmp_path)
-    control = bug.on_fixed_release()
     assert bug.options[2:] == ["--set", "release=1.0", "--set", "lock=fair"]
-    assert control.options[2:] == ["--set", "release=1.1", "--set", "lock=fair"]
-    assert bug.control_repeats_search
-    assert (control.cure, control.control_repeats_search) == ("", False)
-    assert not bug_in_recipe("", tmp_path).control_repeats_search
+    assert (bug.cure, bug.is_planted) == ("release=1.1", False)
+    assert bug_in_recipe("", tmp_path).is_planted
 
 
 @pytest.mark.parametrize("key", ["affected", "fixed", "report"])
@@ -128,28 +125,29 @@ def test_a_run_that_looks_like_a_known_bug_can_show_a_real_bug_but_no_planted_on
 
 
 @pytest.mark.parametrize(
-    ("runs", "find", "result"),
+    ("histories", "is_found"),
     [
-        ({PASSED: 1, INCONCLUSIVE: 2}, "", PASSED),
-        ({PASSED: 2, FAILED: 1}, "", PASSED),  # it violated a guarantee that `violates` does not list
-        ({PASSED: 2, FAILED: 1}, "run", FAILED),
-        ({INCONCLUSIVE: 3}, "", INCONCLUSIVE),
+        ([GOOD, CUT_OFF, GOOD], True),
+        ([TWO_LEADERS] * 3, True),  # the fixed release has another bug
+        ([GOOD, GOOD, LOST], False),
+        ([CUT_OFF] * 3, False),
     ],
 )
-def test_a_campaign_on_the_fixed_release_must_not_find_the_bug(runs: dict[str, int], find: str, result: str) -> None:
-    assert repeated_search_result(Attempt("a", CAMPAIGN, 600, runs=runs, find=find)) == result
-
-
-def test_an_interrupted_campaign_on_the_fixed_release_is_no_control() -> None:
-    with pytest.raises(SearchError, match="interrupted"):
-        repeated_search_result(Attempt("a", CAMPAIGN, 600, runs={PASSED: 1}, error="interrupted"))
+def test_a_real_bug_counts_unless_its_schedule_has_the_same_symptom_on_the_fixed_release(
+    histories: list[str], is_found: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runs = map(run_of, [LOST, *histories])
+    monkeypatch.setattr(Search, "_run_once", lambda *_: Run(tmp_path / "run", next(runs).verdict))
+    attempt = Attempt("a", RUNS, 0)
+    Search(Bug("a", "library", 1, "library.toml", cure="release=1.1"), attempt, tmp_path, threading.Event()).run()
+    assert (attempt.is_found, len(attempt.controls)) == (is_found, 3)
 
 
 @pytest.mark.parametrize(("is_real", "is_expected", "code"), [(True, False, 0), (True, True, 1), (False, False, 1)])
 def test_a_failed_control_is_an_error_unless_it_is_why_a_real_bug_is_a_known_miss(
     is_real: bool, is_expected: bool, code: int
 ) -> None:
-    bug = replace(MUTANT, control_repeats_search=is_real, is_expected=is_expected)
+    bug = replace(MUTANT, is_planted=not is_real, is_expected=is_expected)
     assert show([bug], [Attempt(bug.name, CAMPAIGN, 600, find="run", controls=[FAILED])]) == code
 
 
