@@ -13,7 +13,7 @@
     outputs          the campaign report, and the other output formats
     report_process   keeps that report up to date from a child process
 
-Plug-ins take part through `planning.extension`, `jobs.extension` and `jobs.remote`.
+Plug-ins take part through `planning.extension`, `jobs.extension`, `jobs.experiment_log` and `jobs.remote`.
 
 The controller stays small. Anything that reads a history or renders a report runs in a child process, which may hang
 or die without harming the campaign.
