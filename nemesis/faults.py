@@ -144,7 +144,8 @@ def _registration_problems(fault_type: FaultType, known: Mapping[str, FaultType]
     for backend in fault_type.backends:
         if backends_in(known).get(backend.name, backend) != backend:
             yield f"a different backend is already named {backend.name!r}"
-        if not (backend.test or fault_type.needs_controller or backend in vars(backends).values()):
+        needs_no_test = fault_type.needs_controller or backend.off_platform or backend in vars(backends).values()
+        if not (backend.test or needs_no_test):
             yield f"its backend {backend.name!r} has no `test`"
     rng = random.Random(0)
     for template in fault_type.templates:

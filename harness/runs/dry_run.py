@@ -70,13 +70,18 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     preview = platform_of(plan).preview(directory, is_untrusted=is_untrusted)
     system, ensemble = preview.system, preview.ensemble
     run_length.refuse_if_too_slow(plan, system)
-    if fixed_schedule is not None:
+    has_own_runner = fixed_schedule is not None and rules_of(system).own_runner(plan, fixed_schedule) is not None
+    if fixed_schedule is not None and not has_own_runner:
         generated_schedule.check_events(fixed_schedule, events_of(plan, system), plan.nemesis.schedule)
     if preview.knows_programs:
         programs.require_files(system, ensemble.nodes)
     fault_types = plan.nemesis.faults if fixed_schedule is None else [fault.type for fault in fixed_schedule.faults]
     capabilities = run_schedule.expected_capabilities(plan, system, fault_types)
-    schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
+    if fixed_schedule is not None and has_own_runner:  # what the hosts support does not matter
+        run_schedule.check_roles(plan, system, fixed_schedule)
+        schedule, over_limits = fixed_schedule.in_units_of(rules_of(system).schedules(plan).time_unit_s), ""
+    else:
+        schedule, over_limits = run_schedule.choose(plan, system, ensemble, capabilities, fixed_schedule)
     run_op = parse_run(run_schedule.run_op_value(plan, system, ensemble))
     activities = [activity.preview(run_op) for activity in activities_of(plan, system)]
     is_whole = verbose or is_untrusted

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,14 +26,19 @@ from onethrone.checker.text.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.plan.schedule_rules import ScheduleRules
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems.interface import Ensemble, System
 from onethrone.harness.util.terminal.progress import Progress
+from onethrone.nemesis.schedule import Schedule
 
 REPORT_LAG_S = 0.15
 """Seconds by which the reports of one host may overtake each other: its server's and its injector's come separately."""
+
+type Runner = Callable[[RunFolder, Progress], None]
+"""Carries out the plan and the schedule in a run's folder, and writes the history and the logs there."""
 
 
 class RunWatch:
@@ -115,6 +120,13 @@ class ElectionRules:
     def schedules(self, plan: Plan) -> ScheduleRules:
         """Returns the rules that generate and review the plan's schedule."""
         return ScheduleRules(plan, self.system)
+
+    def own_runner(self, plan: Plan, schedule: Schedule) -> Runner | None:
+        """Returns what carries out a schedule that does not run on the plan's hosts, or None for any other schedule.
+
+        Raises UsageError if the schedule can run neither way.
+        """
+        return None
 
     def describe_start(self) -> str:
         """Returns the progress message to show once the servers have been started."""

@@ -170,7 +170,7 @@ def installed(
         _assign_twins(hosts, system)
     with contextlib.ExitStack() as stack:
         fetching = {host: own for host, own in hosts.items() if any(program.is_fetched for program in own.programs)}
-        _fetch(fetching, pins, stack)
+        fetch(fetching, pins, stack)
         _upload(fetching, progress, temporary_hosts=temporary_hosts)
         _check(hosts)
         _check_versions(remotes, hosts, system)
@@ -186,7 +186,7 @@ def environment_with(
     hosts = {remote.name: HostPrograms(ProgramStore(remote, privilege, directory), programs)}
     with contextlib.ExitStack() as stack:
         if any(program.is_fetched for program in programs):
-            _fetch(hosts, NO_PARTS, stack)
+            fetch(hosts, NO_PARTS, stack)
             _upload(hosts, Progress(quiet=True))
         _check(hosts)
         yield hosts[remote.name].environment
@@ -223,7 +223,7 @@ def _ask_each[Answer](hosts: Mapping[str, HostPrograms], ask: Callable[[HostProg
     return {name: answers[host.twin or name] for name, host in hosts.items()}
 
 
-def _fetch(hosts: Mapping[str, HostPrograms], pins: Parts, stack: contextlib.ExitStack) -> None:
+def fetch(hosts: Mapping[str, HostPrograms], pins: Parts, stack: contextlib.ExitStack) -> None:
     """Fetches each host's programs for its platform into the local cache, and stores them in its `trees`."""
     platforms = _ask_each(hosts, lambda host: host.store.platform())
     trees: dict[tuple[object, program_cache.HostPlatform], ProgramTree] = {}
@@ -279,7 +279,7 @@ def _root(program: Program, tree: ProgramTree) -> str:
     return f"{PROGRAM_LINKS}/{tree.name}" + (f"/{program.name}" if program.upload else "")
 
 
-def _search_paths(trees: Mapping[Program, ProgramTree]) -> dict[str, list[str]]:
+def search_paths(trees: Mapping[Program, ProgramTree]) -> dict[str, list[str]]:
     """Returns the folders to prepend to PATH and PYTHONPATH on a host, so that these programs are found."""
 
     def copies_elsewhere(program: Program) -> int:
@@ -314,7 +314,7 @@ def _check(hosts: Mapping[str, HostPrograms]) -> None:
         for user, group in itertools.groupby(host.programs, lambda program: program.user):
             programs = {program.name: program for program in group if _runs_on_host(program)}
             lenient = {name: _may_be_module(program) for name, program in programs.items()}
-            checked = host.store.check(user, _search_paths(host.trees), lenient)
+            checked = host.store.check(user, search_paths(host.trees), lenient)
             host.environment = checked.environment
             for name, (code, detail) in checked.problems.items():
                 if name in programs and code in _PROBLEMS and not (code == "missing" and _is_label(programs[name])):

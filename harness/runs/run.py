@@ -45,6 +45,7 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs import consent, programs
+from onethrone.harness.runs.activity import rules_of
 from onethrone.harness.runs.checking import write_verdict
 from onethrone.harness.runs.deployment import RejectedSettings
 from onethrone.harness.runs.election_rules import NoContenderLed
@@ -98,6 +99,10 @@ SETUP_ERRORS: dict[type, str] = {
 
 def run_on_hosts(run: RunAttempt, supplied_schedule: Schedule | None) -> None:
     """Tests the system, and records what happens in the history. Without a schedule, it generates one."""
+    if supplied_schedule and (runner := rules_of(system_of(run.plan)).own_runner(run.plan, supplied_schedule)):
+        supplied_schedule.save(run.folder.schedule)
+        runner(run.folder, run.progress)
+        return
     with _live_view(run), open_cluster(run.plan, run.progress, keep=run.keep) as cluster:
         placed = place_system(run, cluster, supplied_schedule)
         # The faults depend on what the hosts support, and decide in turn which releases have to be installed.
@@ -202,7 +207,8 @@ def _load_and_check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
         )
     if schedule is not None:
         system = system_of(plan)
-        generated_schedule.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
+        if not rules_of(system).own_runner(plan, schedule):
+            generated_schedule.check_events(schedule, events_of(plan, system), plan.nemesis.schedule)
         run_schedule.check_roles(plan, system, schedule)
     elif platform_traits(plan).manages_servers:
         # A schedule's timing does not depend on the hosts, so a trial schedule shows whether the time is enough.

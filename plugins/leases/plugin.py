@@ -100,6 +100,8 @@ PLUGIN = Plugin(
     ),
     history=(Lazy("onethrone.plugins.leases.checker.history:EXTENSIONS"),),
     checks=(Lazy("onethrone.plugins.leases.checker.checks:LeaseChecks()"),),
+    fault_types=(Named("break-requests", Lazy("onethrone.plugins.leases.nemesis.break_requests:BreakRequests()")),),
+    host_code=(Lazy("onethrone.plugins.leases.injector"), Lazy("onethrone.plugins.leases.injector.requests")),
     activities=(Lazy("onethrone.plugins.leases.runs.activity:LeaseActivity"),),
     report=(
         Reporting(

@@ -254,6 +254,8 @@ class AsStoreTable(msgspec.Struct, frozen=True):
     """Environment variables for each candidate."""
     files: dict[str, str] = msgspec.field(default_factory=dict)
     """Files to create in each candidate's working directory, as a map from name to content."""
+    lab_files: dict[str, str] = msgspec.field(default_factory=dict)
+    """Files that client libraries expect at an absolute path, which must be in /run. Only lab hosts get them."""
     replicated: bool = True
     """False if the lock service can only run on a single server."""
     servers: Annotated[int, Meta(ge=1, le=9)] | None = None
@@ -274,6 +276,10 @@ class AsStoreTable(msgspec.Struct, frozen=True):
     session_locks: str = ""
     """A command that prints how many locks belong to sessions, ten times a second for a few seconds. If it is set,
     `expires` and `volatile` only apply to candidates that are seen to hold such locks."""
+    protocol: Literal["", "etcd", "kubernetes", "postgres", "redis", "zookeeper"] = ""
+    """The protocol on `port`, if Onethrone knows it. It can then ask who holds a lock, and break requests."""
+    lock_owners: str = ""
+    """For another protocol, a command that prints a line for each held lock: its key, a space, and its owner."""
 
 
 class ExitTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

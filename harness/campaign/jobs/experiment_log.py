@@ -43,7 +43,7 @@ class ExperimentFinished(msgspec.Struct, tag="finished", tag_field="what", omit_
     """Whether it used the plan with shortened timeouts."""
     seed: int = 0
     folder: str = ""
-    """If the run is worth keeping, a subfolder that holds it as NAME/TIME, like a job's folder. It has no report yet."""
+    """If the run is worth keeping, a subfolder that holds it as NAME/TIME, like a job's folder, without a report."""
 
 
 class ExperimentsImpossible(msgspec.Struct, tag="impossible", tag_field="what"):

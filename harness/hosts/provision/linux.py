@@ -56,6 +56,11 @@ def unshare(flags: int, description: str) -> None:
     _check(_LIBC.unshare(flags), f"cannot create a {description} namespace")
 
 
+def setns(descriptor: int) -> None:
+    """Moves this thread into the namespace that `descriptor` refers to. Raises OSError."""
+    _check(_LIBC.setns(descriptor, 0), "setns")
+
+
 def pidfd_open(pid: int) -> int:
     """Returns a file descriptor that becomes readable when the process exits. Raises OSError."""
     descriptor: int = _LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0)

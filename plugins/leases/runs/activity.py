@@ -8,6 +8,7 @@ from onethrone.checker.model.schema import RunOp
 from onethrone.harness import Text
 from onethrone.harness.runs.activity import Activity, ActivityContext
 from onethrone.plugins.leases.checker.failover import describe_unenforced
+from onethrone.plugins.leases.runs import lock_owners
 from onethrone.plugins.leases.runs.rules import LeaseRules
 from onethrone.plugins.leases.runs.session_locks import SessionLockWatch
 from onethrone.plugins.leases.systems.parts import terms_of
@@ -38,5 +39,7 @@ class LeaseActivity(Activity):
             self._session_locks.start()
 
     def finish(self, context: ActivityContext, *, is_complete: bool) -> None:
+        if isinstance(self.system, LeaseSystem) and is_complete:
+            lock_owners.settle(context.deployment, self.system)
         if self._session_locks:
             self._session_locks.finish()

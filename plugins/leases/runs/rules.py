@@ -10,21 +10,27 @@ from onethrone.checker.history import Op
 from onethrone.checker.live.watch import PAST_DEADLINE
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.verdict import check
-from onethrone.harness.plan.schema import Plan
+from onethrone.harness import UsageError
+from onethrone.harness.plan import written_schedule
+from onethrone.harness.plan.schema import Plan, roles_of
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.deployment import Deployment
-from onethrone.harness.runs.election_rules import ElectionRules, RunWatch
+from onethrone.harness.runs.election_rules import ElectionRules, Runner, RunWatch
 from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.pairs import PAIRS
+from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
+from onethrone.plugins.leases.experiments import single, suitability
+from onethrone.plugins.leases.runs import lock_owners
 from onethrone.plugins.leases.runs.first_work import await_first_work
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 from onethrone.plugins.leases.runs.run_op import with_lease
 from onethrone.plugins.leases.schedules import LeaseScheduleRules
 from onethrone.plugins.leases.systems.parts import candidates_of
+from onethrone.plugins.leases.systems.system import LeaseSystem
 from onethrone.systems import Ensemble, System
 
 CATCH_UP_S = 10.0
@@ -41,6 +47,23 @@ class LeaseRules(ElectionRules):
     def schedules(self, plan: Plan) -> LeaseScheduleRules:
         """Returns the rules for faults that are timed in leases."""
         return LeaseScheduleRules(plan, self.system)
+
+    def own_runner(self, plan: Plan, schedule: Schedule) -> Runner | None:
+        """Returns what runs the schedule as an experiment, if it is one. Raises UsageError if that is impossible."""
+        if not suitability.is_experiment(schedule):
+            return None
+        where = written_schedule.name_of(plan.nemesis.schedule)
+        if why := suitability.why_impossible(plan):
+            raise UsageError(f"faults cannot be injected at requests, because {why}", where=where)
+        roles = roles_of(plan, self.system)
+        problems = {fault.id: suitability.fault_problem(fault, roles) for fault in schedule.faults}
+        if lines := [f"{where}: {fault}: {problem}" for fault, problem in problems.items() if problem]:
+            raise UsageError(
+                "\n".join(lines),
+                remedy="A schedule with faults at requests runs without a lab. Its other faults can only kill, stop, "
+                "pause or refuse candidates.",
+            )
+        return single.run_in_child
 
     def describe_start(self) -> str:
         """Returns the progress message for waiting until the lock service is ready."""
@@ -65,6 +88,8 @@ class LeaseRules(ElectionRules):
 
     def start_contenders(self, deployment: Deployment, monitor: ClusterMonitor, deadline_s: float, logs: Path) -> None:
         """Starts all candidates, and waits until one works as leader. Raises NoWorkReported and HostError."""
+        if isinstance(self.system, LeaseSystem):
+            lock_owners.start_watching(deployment, self.system, self._lease.duration_s)
         deployment.start(monitor.contenders, deadline_s)
         monitor.log("started the candidates; waiting for one to work as leader")
         await_first_work(deployment, LeaseMonitor.of(monitor), self.profile, str(logs))

@@ -32,6 +32,7 @@ class CandidateSpec:
         user: The user that runs all commands, if Onethrone runs as root on the host.
         env: Variables for all commands.
         files: The files of the working directory, by path. They are executable.
+        host_files: Files outside the working directory, by absolute path. Nothing removes them.
         patterns: The alternatives for `act`, `lead`, `want` and `error`; `work_reports.pattern_problems` checks one.
             Any of the first three keys that is missing matches its default marker, unless there is a probe.
         probe: A command that exits with 0 while this host works as leader. It replaces the `ACT` lines.
@@ -49,6 +50,7 @@ class CandidateSpec:
     user: str = "nobody"
     env: Mapping[str, str] = field(default_factory=dict)
     files: Mapping[str, str] = field(default_factory=dict)
+    host_files: Mapping[str, str] = field(default_factory=dict)
     patterns: Mapping[str, Sequence[str]] = field(default_factory=dict)
     probe: str = ""
     probe_every_s: float = 0.2
@@ -99,6 +101,7 @@ def _configuration(spec: CandidateSpec) -> bytes:
         "container": spec.container is not None,
         "env": dict(spec.env),
         "files": dict(spec.files),
+        "host_files": dict(spec.host_files),
         "log_files": list(spec.log_files),
         "patterns": _host_patterns(spec),
         "stop_s": DEFAULT_STOP_S,

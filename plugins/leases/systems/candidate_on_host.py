@@ -304,9 +304,7 @@ class CandidateLauncher:
             os.setgroups([])
             os.setgid(commands.credentials["group"])
             os.setuid(commands.credentials["user"])
-        # With the trap, the shell waits for its command after SIGTERM, and exits with that command's code.
-        script = ("" if commands.container else "trap exit TERM; ") + commands.config["start"]
-        argv = [*commands.config["wrappers"], *commands.shell(script, starts=True)]
+        argv = [*commands.config["wrappers"], *commands.shell(start_script(commands), starts=True)]
         os.execvpe(argv[0], argv, commands.environment())
 
 
@@ -337,13 +335,29 @@ def await_reader(commands: common.Commands) -> bool:
     return False
 
 
+def create_files(commands: common.Commands) -> None:
+    """Creates the working directory with its files, and the files that the candidate expects elsewhere on its host."""
+    commands.create_files()
+    for path, text in commands.config["host_files"].items():
+        os.makedirs(os.path.dirname(path), 0o755, exist_ok=True)
+        with open(path, "w", encoding="utf-8") as file:
+            file.write(text)
+        os.chmod(path, 0o644)
+
+
+def start_script(commands: common.Commands) -> str:
+    """Returns the shell script that runs the candidate."""
+    # With the trap, the shell waits for its command after SIGTERM, and exits with that command's code.
+    return ("" if commands.container else "trap exit TERM; ") + str(commands.config["start"])
+
+
 def run(commands: common.Commands) -> int:
     """Runs the candidate once, and returns its exit code. Before the first run, creates the working directory."""
     if commands.config["log_files"] and not await_reader(commands):
         print(f"error: Onethrone's reader for log_files did not start within {READER_START_S:g} s", flush=True)
         return 1
     if not os.path.exists(commands.pid_file):
-        commands.create_files()
+        create_files(commands)
         commands.mark_running()
     commands.chown(1)  # a candidate may open /dev/stdout again
     return CandidateLauncher(commands).run()
@@ -391,14 +405,14 @@ class LineSource:
 
 
 class TerminalSource(LineSource):
-    """Reads the candidate's terminal, which is our stdin.
+    """Reads the candidate's terminal.
 
     A candidate that prints without a pause never lets the terminal run empty. But the terminal's buffer is small, so
     the number of bytes read still shows how old an unread line can be.
     """
 
-    def __init__(self) -> None:
-        super().__init__(0)
+    def __init__(self, descriptor: int = 0) -> None:
+        super().__init__(descriptor)
         self._count = 0
         self._reads: collections.deque[tuple[int, int]] = collections.deque()
         """Since it was last empty: the time of each read, and the number of bytes that were read before it."""
@@ -466,15 +480,99 @@ class FileSource(LineSource):
         return usable
 
 
+class CandidateLog:
+    """Turns a candidate's output into the lines of `server.log`, across the candidate's restarts. Not thread-safe.
+
+    Args:
+        config: The content of `commands.json`.
+        on_work: Called with the time of each burst of work reports.
+        size: The number of bytes that the log has already.
+    """
+
+    def __init__(self, config: dict[str, Any], on_work: Callable[[int], None], size: int = 0) -> None:
+        self._matcher = work_reports.MarkerMatcher(config["patterns"])
+        self.collapser = work_reports.WorkReportCollapser(self.record, config["lease_s"])
+        self._timestamper = work_reports.EventTimestamper(self.collapser, self.record, on_work)
+        self._output: list[bytes] = []
+        self._size = size
+        self._unreadable = 0
+
+    def take_lines(self) -> list[bytes]:
+        """Returns the lines that were queued since the last call."""
+        lines, self._output = self._output, []
+        return lines
+
+    def tick(self, quiet_ns: int) -> None:
+        """Notes that the candidate has printed nothing more until `quiet_ns`."""
+        self._timestamper.tick(quiet_ns)
+        self.collapser.tick(quiet_ns)
+
+    def interrupt(self) -> None:
+        """Records all that is being held back, at a start, an exit, or the end of the run."""
+        self._timestamper.flush()
+        self.collapser.interrupt()
+
+    def on_process(self, message: dict[str, Any]) -> None:
+        """Records the message that the candidate has `started` or `exited`."""
+        self.interrupt()
+        self.record(**message)
+        if "started" in message:
+            self._timestamper.start(message["at_ns"])
+
+    def on_line(self, line: bytes, since_ns: int, until_ns: int) -> None:
+        """Handles a line that the candidate printed between two times: passes on its markers, and copies it to the log.
+
+        A line that is only an `ACT` is not copied, because `ACT` lines are collapsed.
+        """
+        text = work_reports.strip_escapes(line.decode("utf-8", "replace"))
+        try:
+            tokens = self._matcher.match(text)
+        except ValueError as error:
+            self.on_unreadable(text, error)
+            return
+        if list(tokens) != ["act"]:
+            self.copy(line)
+        for kind, token in tokens.items():
+            self._timestamper.add(work_reports.CandidateEvent(kind, since_ns, until_ns, token, text))
+
+    def on_unreadable(self, text: str, error: ValueError) -> None:
+        """Records a line with a malformed marker or token, unless UNREADABLE_MAX such lines are already recorded."""
+        self._unreadable += 1
+        if self._unreadable <= UNREADABLE_MAX:
+            self.record(unreadable=str(error), line=text[: work_reports.QUOTED_MAX])
+
+    def copy(self, line: bytes) -> None:
+        """Queues a line of the candidate for the log, unless the log is full.
+
+        A line that looks like a record is indented.
+        """
+        if self._size <= LOG_MAX:
+            text = line.rstrip(b"\r").decode("utf-8", "replace")
+            self._append(f" {text}" if text.startswith(common.PREFIX) else text)
+            if self._size > LOG_MAX:
+                self.record(error=LOG_FULL)
+
+    def record(self, **fields: Any) -> None:
+        """Queues the fields for the log as one of our own JSON records, unless the log exceeds RECORDS_MAX."""
+        if self._size <= RECORDS_MAX:
+            self._append(common.PREFIX + json.dumps(fields))
+            if self._size > RECORDS_MAX:
+                why = f"the log exceeds {RECORDS_MAX >> 20} MB, so further ACT lines are not recorded"
+                self._append(common.PREFIX + json.dumps({"unreadable": why}))
+
+    def _append(self, text: str) -> None:
+        """Queues one line for `take_lines`, and adds its length to the size of the log."""
+        self._output.append(f"{text}\n".encode())
+        self._size += len(self._output[-1])
+
+
 class CandidateReader:
     """Writes `server.log` from the candidate's output and the results of its probe, across the candidate's restarts."""
 
     def __init__(self, commands: common.Commands) -> None:
         config = commands.config
         self._commands = commands
-        self._matcher = work_reports.MarkerMatcher(config["patterns"])
-        self._collapser = work_reports.WorkReportCollapser(self._record, config["lease_s"])
-        self._timestamper = work_reports.EventTimestamper(self._collapser, self._record, self._heartbeat)
+        self._log = CandidateLog(config, self._heartbeat, os.fstat(1).st_size)
         paths = [os.path.join(commands.folder, name) for name in config["log_files"]]
         user, within = commands.credentials.get("user"), commands.folder_of_container
         self._sources = [*(FileSource(path, user, within) for path in paths), TerminalSource()]
@@ -482,9 +580,6 @@ class CandidateReader:
         os.lockf(self._heartbeats, os.F_LOCK, 0)
         self._heartbeat_ns = 0
         self._flush_path = os.path.join(commands.base, FLUSH)
-        self._output: list[bytes] = []
-        self._size = os.fstat(1).st_size
-        self._unreadable = 0
         self._lock = threading.Lock()
         """Protects all attributes above, which the threads for the probe and for `ready` also use."""
         self._started = threading.Event()
@@ -508,8 +603,7 @@ class CandidateReader:
                     self._read()
             self._lock.acquire()  # never released: the probe records and starts nothing more
             self._read()
-            self._timestamper.flush()
-            self._collapser.interrupt()
+            self._log.interrupt()
             self._write()
         finally:
             self._clean_up()
@@ -520,17 +614,15 @@ class CandidateReader:
             for line, since_ns, until_ns in source.lines():
                 text, mark, message = line.partition(MARK)
                 if not mark:
-                    self._on_line(line, since_ns, until_ns)
+                    self._log.on_line(line, since_ns, until_ns)
                     continue
                 if text:  # an unfinished line is not matched, because its token may be truncated
-                    self._copy(text)
+                    self._log.copy(text)
                 self._on_message(message)
-        quiet_ns = min(source.empty_ns for source in self._sources)
-        self._timestamper.tick(quiet_ns)
-        self._collapser.tick(quiet_ns)
+        self._log.tick(min(source.empty_ns for source in self._sources))
         self._write()
         if os.path.exists(self._flush_path):
-            self._collapser.release()
+            self._log.collapser.release()
             self._write()
             os.unlink(self._flush_path)
 
@@ -544,35 +636,10 @@ class CandidateReader:
             # Read the log files first, so that their last lines are attributed to the process that has exited.
             for source in self._sources[:-1]:
                 for line in source.lines():
-                    self._on_line(*line)
-        self._timestamper.flush()
-        self._collapser.interrupt()
-        self._record(**message)
+                    self._log.on_line(*line)
+        self._log.on_process(message)
         if "started" in message:
-            self._timestamper.start(message["at_ns"])
             self._started.set()
-
-    def _on_line(self, line: bytes, since_ns: int, until_ns: int) -> None:
-        """Handles a line that the candidate printed between two times: passes on its markers, and copies it to the log.
-
-        A line that is only an `ACT` is not copied, because `ACT` lines are collapsed.
-        """
-        text = work_reports.strip_escapes(line.decode("utf-8", "replace"))
-        try:
-            tokens = self._matcher.match(text)
-        except ValueError as error:
-            self._on_unreadable(text, error)
-            return
-        if list(tokens) != ["act"]:
-            self._copy(line)
-        for kind, token in tokens.items():
-            self._timestamper.add(work_reports.CandidateEvent(kind, since_ns, until_ns, token, text))
-
-    def _on_unreadable(self, text: str, error: ValueError) -> None:
-        """Records a line with a malformed marker or token, unless UNREADABLE_MAX such lines are already recorded."""
-        self._unreadable += 1
-        if self._unreadable <= UNREADABLE_MAX:
-            self._record(unreadable=str(error), line=text[: work_reports.QUOTED_MAX])
 
     # ---- the probe ---------------------------------------------------------------------------------------------------
 
@@ -590,7 +657,7 @@ class CandidateReader:
                 with self._lock:
                     if code != last_code:
                         text = (output or "") + os.pread(errors.fileno(), common.QUOTED_MAX, 0).decode(errors="replace")
-                        self._record(probe=code, output=text.strip()[: common.QUOTED_MAX])
+                        self._log.record(probe=code, output=text.strip()[: common.QUOTED_MAX])
                     if code == 0:
                         self._on_probed_work((output or "").strip(), since_ns)
                     self._write()
@@ -605,7 +672,7 @@ class CandidateReader:
             is_ready = self._commands.output(self._commands.config["ready"], common.POLL_DEADLINE_S)[0] == 0
             with self._lock:
                 if is_ready != was_ready:
-                    self._record(f="ready", ready=is_ready, until_ns=time.monotonic_ns())
+                    self._log.record(f="ready", ready=is_ready, until_ns=time.monotonic_ns())
             was_ready = is_ready
             time.sleep(common.READY_AGAIN_S)
 
@@ -617,41 +684,17 @@ class CandidateReader:
         try:
             token = work_reports.parse_token(output) if work_reports.is_integer(output) else None
         except ValueError as error:
-            self._on_unreadable(output, error)
+            self._log.on_unreadable(output, error)
             return
         until_ns = time.monotonic_ns()
-        self._collapser.add(work_reports.CandidateEvent("act", since_ns, until_ns, token))
+        self._log.collapser.add(work_reports.CandidateEvent("act", since_ns, until_ns, token))
         self._heartbeat(until_ns)
 
     # ---- output ------------------------------------------------------------------------------------------------------
 
-    def _copy(self, line: bytes) -> None:
-        """Queues a line of the candidate for the log, unless the log is full.
-
-        A line that looks like a record is indented.
-        """
-        if self._size <= LOG_MAX:
-            text = line.rstrip(b"\r").decode("utf-8", "replace")
-            self._append(f" {text}" if text.startswith(common.PREFIX) else text)
-            if self._size > LOG_MAX:
-                self._record(error=LOG_FULL)
-
-    def _record(self, **fields: Any) -> None:
-        """Queues the fields for the log as one of our own JSON records, unless the log exceeds RECORDS_MAX."""
-        if self._size <= RECORDS_MAX:
-            self._append(common.PREFIX + json.dumps(fields))
-            if self._size > RECORDS_MAX:
-                why = f"the log exceeds {RECORDS_MAX >> 20} MB, so further ACT lines are not recorded"
-                self._append(common.PREFIX + json.dumps({"unreadable": why}))
-
-    def _append(self, text: str) -> None:
-        """Queues one line for the next `_write`, and adds its length to the size of the log."""
-        self._output.append(f"{text}\n".encode())
-        self._size += len(self._output[-1])
-
     def _write(self) -> None:
         """Writes all queued lines to the log, which is our stdout."""
-        data, self._output = b"".join(self._output), []
+        data = b"".join(self._log.take_lines())
         while data:
             data = data[os.write(1, data) :]
 

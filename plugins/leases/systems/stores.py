@@ -111,6 +111,11 @@ class Store:
         return self.table.servers or (REPLICATED_SERVERS if self.has_primary else 1)
 
     @property
+    def shows_owners(self) -> bool:
+        """True if we can ask who holds its locks. Of several servers, one that lags would give a wrong answer."""
+        return len(self.nodes) == 1 and bool(self.table.protocol or self.table.lock_owners)
+
+    @property
     def ports(self) -> tuple[ServerPort, ...]:
         """The ports of the lock service's servers. The port for candidates is marked as reachable from other hosts."""
         port = self.table.port
@@ -154,6 +159,11 @@ class Store:
         """Returns the argv that prints samples of how many session locks the server on `host` has granted."""
         assert isinstance(self.system, TomlSystem)
         return self.system.command_on(host, self.table.session_locks, SESSION_LOCKS_S)
+
+    def owners_command(self, within_s: float) -> list[str]:
+        """Returns the argv that prints who holds the locks of its only server."""
+        assert isinstance(self.system, TomlSystem)
+        return self.system.command_on(self.nodes[0].host, self.table.lock_owners, within_s)
 
     def _used(self, index: int) -> Sequence[Node]:
         """Returns the servers that the candidate with this index connects to: all, or only one with `spread`."""

@@ -314,6 +314,7 @@ class LeaseSystem:
             env=environment | self.store.environment(node, index),
             files=self.store.files(node, index)
             | {name: file_content(entry, values) for name, entry in file.files.items()},
+            host_files=self.store.table.lab_files if node.name else {},  # only lab hosts have names
             patterns={
                 key: tuple(
                     fill(source, values, patterns.escape) if isinstance(source, str) else source for source in sources

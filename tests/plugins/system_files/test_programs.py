@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from onethrone.extension import PluginError
 from onethrone.harness import UsageError
 from onethrone.harness.plan import trust
-from onethrone.harness.runs.programs import _search_paths
+from onethrone.harness.runs.programs import search_paths
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Program, Versioned
 from onethrone.harness.systems.packages.program_cache import (
@@ -214,7 +214,7 @@ def test_a_program_is_found_before_the_copy_that_another_package_brings_along() 
 
     kafka, java = tree("kafka", "java"), tree("java")
     trees = {Program("kafka", conda="kafka"): kafka, Program("java", conda="openjdk", version="17"): java}
-    assert [Path(folder).parent.name for folder in _search_paths(trees)["PATH"]] == [java.name, kafka.name]
+    assert [Path(folder).parent.name for folder in search_paths(trees)["PATH"]] == [java.name, kafka.name]
 
 
 @pytest.mark.parametrize("pin", ["--index-url=http://elsewhere", "a==1\n-f /tmp", "a @ file:///tmp/a.zip"])
