@@ -24,8 +24,9 @@ CODES: dict[str, tuple[str, ...]] = {
     "application-lost-write": ("lost-write:application", "lost-write:unknown"),
     "application-write-lost-by-cluster": ("lost-write:cluster",),
     "lost-append": (),  # it always failed a run, so naming it never had an effect
+    "simultaneous-win": (),  # a warning of release 0.7; accepting it must not accept the failure `work-without-lock`
 }
-"""Codes of release 0.6 in `--fail-on` and `--accept`, each with the names that now select the same findings."""
+"""Codes of earlier releases in `--fail-on` and `--accept`, each with the names that now select the same findings."""
 
 EXPLANATION_FILE = "story.txt"
 """The name that `explanation.txt` had in the folder of a shrunk run."""

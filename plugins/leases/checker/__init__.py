@@ -7,7 +7,10 @@ work. The voting servers, if there are any, only provide the lock service, which
     leaderships         divides each candidate's work reports into leaderships
     allowances          decides when a fault explains why a candidate kept working for too long
     overlap_causes      names that fault, and says what would have avoided the overlap
-    simultaneous_wins   finds two winners of the lease, one of which worked only once
+    tenures             turns the lock service's answers into the periods in which a key had one owner
+    unowned_work        finds the work that one key does not explain
+    lock_keys           learns which key is the lock
+    ownership           reports work without the lock, and locks that expired under their holder
     turns               tells whether the candidates take turns
     store_failovers     decides when a failover of the lock service can cost a lock
     access              decides which candidates can acquire the lease, and from when

@@ -39,6 +39,8 @@ from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 from onethrone.plugins.leases.checker.run_part import LeaseTerms
 
 NEVER_MOVED = "leadership never moved from one candidate to another"
+LINE_DELAY_NS = 200_000_000
+"""Maximum time by which a line can be late on a host that reports no stall."""
 SILENCE_NS = 1_000_000_000
 """Gaps between work reports up to this long are displayed as work. A slow candidate gets twice its usual pace."""
 

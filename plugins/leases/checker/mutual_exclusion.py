@@ -26,19 +26,21 @@ These cases neither prove an overlap nor rule one out, so they make the guarante
 4.  A leadership is `unclear`, or most ACT lines belong to leaderships that did not certainly last for any length of
     time. Two such leaderships never overlap, even if both candidates work throughout.
 
-A leadership with a single ACT line can never overlap in this sense. `simultaneous_wins` warns about some of those.
+If the history says who held the lock, `plugins.leases.checker.ownership` also checks each unit of work on its own. That
+settles cases 2 and 4 if it shows every owner, and case 1 if the line was certainly with or without the lock.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce
 from operator import and_
 from typing import NamedTuple
 
-from onethrone.checker.facts.intervals import FOREVER, Span
+from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Guarantee, ViolationType, by_number
@@ -53,7 +55,7 @@ from onethrone.checker.model.results import (
 from onethrone.checker.model.wording import GuaranteeSummary
 from onethrone.checker.text.plural import join_with_and, plural
 from onethrone.checker.violations.findings import Findings
-from onethrone.plugins.leases.checker import overlap_causes, simultaneous_wins
+from onethrone.plugins.leases.checker import overlap_causes, ownership
 from onethrone.plugins.leases.checker.allowances import (
     ALLOWANCES,
     LeaseAllowance,
@@ -65,6 +67,7 @@ from onethrone.plugins.leases.checker.allowances import (
 )
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 from onethrone.plugins.leases.checker.leaderships import (
+    LINE_DELAY_NS,
     CandidateLeadership,
     leaderships,
     usual_pace_ns,
@@ -73,9 +76,6 @@ from onethrone.plugins.leases.checker.leaderships import (
 )
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.checker.store_failovers import StoreFailover, last_failover
-
-LINE_DELAY_NS = 200_000_000
-"""Maximum time by which a line can be late on a host that reports no stall."""
 
 BROKEN_UP = Reason("uncertain", "short stalls explain each overlap, but together they may be one long overlap")
 TURNS_UNCLEAR = "turns-unclear"
@@ -149,10 +149,13 @@ def check(table: Table) -> Result:
     """Checks that no two candidates worked at once. An overlap that a fault explains is a warning."""
     lease, findings = lease_of(table), Findings(table, GUARANTEE.name, rests_on_timing=True)
     turns, limits = _uncertainty_about_turns(table), []
+    reported: dict[str, list[Span]] = defaultdict(list)
     for suspect in _suspects(table):
         overlap, _, allowance = suspect
         if turns and overlap.may_be_turns:
             continue
+        for host in overlap.hosts:
+            reported[host].append((overlap.since, overlap.until))
         finding = _describe(table, suspect, findings)
         is_certain = not (
             allowance.uncertainty or table.uncertainty(["absence"], overlap.hosts, overlap.since, overlap.until)
@@ -162,10 +165,14 @@ def check(table: Table) -> Result:
             continue
         limits.append(finding)
         findings.append(finding, (), is_tolerated=True)
-    late_work_reports = () if findings.count > len(limits) else _uncertainties_about_late_reports(table, limits)
-    reasons = [turns] if turns else [*_uncertainties(leaderships(table)), *late_work_reports]
-    simultaneous_wins.report(table, findings)
-    return findings.result(_stats(table, limits), reasons, why_untested(table))
+    has_only_limits = findings.count == len(limits)
+    unowned = ownership.report(table, findings, {host: Intervals(spans) for host, spans in reported.items()})
+    reasons: list[Reason] = []
+    if not ownership.shows_every_turn(table):
+        reasons += [turns] if turns else _uncertainties(leaderships(table))
+    if has_only_limits and not turns:
+        reasons += _uncertainties_about_late_reports(table, limits, unowned)
+    return findings.result(_stats(table, limits) | ownership.stats(table), reasons, why_untested(table))
 
 
 def _stats(table: Table, limits: Sequence[ViolationRecord]) -> dict[str, float]:
@@ -297,10 +304,13 @@ def _late_work_reports(leaderships: Sequence[CandidateLeadership]) -> Iterator[t
         )
 
 
-def _uncertainties_about_late_reports(table: Table, limits: Sequence[ViolationRecord]) -> Iterator[Reason]:
+def _uncertainties_about_late_reports(
+    table: Table, limits: Sequence[ViolationRecord], unowned: Container[int]
+) -> Iterator[Reason]:
     """Yields a reason for each last ACT line that came after a rival took over, unless a fault explains it.
 
-    A line that ends one of the `limits` after a pause adds nothing to that warning.
+    A line that ends one of the `limits` after a pause adds nothing to that warning. Nor does one whose index is in
+    `unowned`, which has a finding of its own.
     """
     if lease_of(table).probed:  # A probe's report has only a window, and no line that could be late.
         return
@@ -308,6 +318,8 @@ def _uncertainties_about_late_reports(table: Table, limits: Sequence[ViolationRe
     ends = {(host, limit.until) for limit in limits if limit.code == AFTER_PAUSE.code for host in limit.servers}
     firsts = {leadership.work_reports[0].index for leadership in leaderships(table) if not leadership.resumed}
     for report, rival in _late_work_reports(leaderships(table)):
+        if report.index in unowned or ownership.is_by_owner(table, report):
+            continue
         hosts = (str(report.process), rival.host)
         since, until = max(rival.begun, earliest(report)), report.earliest - LINE_DELAY_NS
         if until - since <= lease_of(table).tolerance_ns or (report.process, earliest(report)) in ends:
@@ -471,7 +483,9 @@ def _describe_slow_pace(summary: GuaranteeSummary) -> str:
 def _remark(summary: GuaranteeSummary) -> str:
     """Returns the sentences about what the run could not have noticed."""
     clocks = f"Faults {WALL_CLOCK_ONLY}." if "wall_clock_faults" in summary.result.stats else ""
-    return " ".join(filter(None, (_describe_slow_pace(summary), clocks)))
+    why = ownership.why_unchecked(summary.result.stats)
+    owners = f"Only overlaps were checked, because {why}." if why and summary.valid is not False else ""
+    return " ".join(filter(None, (_describe_slow_pace(summary), clocks, owners)))
 
 
 OVERLAP = ViolationType(
@@ -514,7 +528,7 @@ GUARANTEE = Guarantee(
     check=check,
     rank=200,
     election=THROUGH_LEASE,
-    violation_types=(OVERLAP, AFTER_CLOCK_STEP, AFTER_PAUSE, simultaneous_wins.SIMULTANEOUS_WIN),
+    violation_types=(OVERLAP, AFTER_CLOCK_STEP, AFTER_PAUSE, ownership.WORK_WITHOUT_LOCK, ownership.LOCK_NOT_RENEWED),
     stat_labels={
         "work_reports": "ACT lines",
         "tenures": "leadership periods",
@@ -524,6 +538,8 @@ GUARANTEE = Guarantee(
         "limits": "overlaps that a fault explains",
         "longest_limit_s": "longest overlap that a fault explains",
         "wall_clock_faults": "clock faults that changed only a candidate's wall clock",
+        "lock_keys": "keys of the lock service that may be the lock",
+        "lock_grants": "times that the lock was granted",
     },
     condition="two leaders at once",
     held=_held,

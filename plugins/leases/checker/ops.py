@@ -28,6 +28,8 @@ class WorkReport(msgspec.Struct, gc=False):
     """How many ACT lines since the host's previous `act` op were collapsed into this op. All have the same token."""
     gap_ns: Duration = 0
     """The longest window of any collapsed line. The candidate worked at least once in any period twice as long."""
+    unread_ns: Duration = 40_000_000
+    """How long this op's own line may have waited before it was read. The default is two rounds of a timely reader."""
 
 
 class Lead(msgspec.Struct, gc=False):

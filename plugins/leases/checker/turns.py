@@ -33,11 +33,11 @@ def _is_free_handover(table: Table, leadership: CandidateLeadership, next_begins
         return False
     exits = (op for op in table.by_host("stopped")[host] if leadership.begun <= op.time <= next_begins_at)
     has_crashed = any(op.value.code != 0 for op in exits)
-    return not (has_crashed or _faults_on(table, host).touches(*span) or cpu.delays(table, [host], *span))
+    return not (has_crashed or faults_on(table, host).touches(*span) or cpu.delays(table, [host], *span))
 
 
 @derived
-def _faults_on(table: Table, candidate: str) -> Intervals:
+def faults_on(table: Table, candidate: str) -> Intervals:
     """Returns when a fault may have affected this candidate or the lock service, but not only other candidates."""
     hosts = {candidate, *table.run.voters}
     return Intervals(

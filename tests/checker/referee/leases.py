@@ -204,39 +204,6 @@ def mutual_exclusion(case: Case) -> Iterator[Answer | Finding]:
         lines[one.begun < one.lasted] += sum(1 + op["value"].get("folded", 0) for op in one.work_reports)
     if turns or split or not lines or lines[False] > lines[True]:
         yield NOT_VIOLATED
-    yield from _simultaneous_wins(case)
-
-
-def _simultaneous_wins(case: Case) -> Iterator[Finding]:
-    windows = [op["value"].get("window_ns", 0) for one in leaderships(case) for op in one.work_reports[1:]]
-    if case.run["lease"].get("probed") or not (unit := median_low(windows or [0])):
-        return
-    successions = list(pairwise(sorted(leaderships(case), key=lambda one: one.begun)))
-    wins = [
-        (a, b)
-        for a, b in successions
-        if a.host != b.host and _apart(a.work_reports[0], b.work_reports[0]) < min(max(unit / 2, ns(0.02)), ns(0.1))
-        if _works_once(case, a, unit) or _works_once(case, b, unit)
-    ]
-    brief = [one for pair in wins for one in pair if len(one.work_reports) == 1]
-    if not any(old not in brief and _is_turn(case, old, new) for old, new in successions):
-        yield from (Finding(case.by_silence_of(a.host, b.host), ("simultaneous-win",), True) for a, b in wins)
-
-
-def _apart(one: Op, other: Op) -> int:
-    """The longest time that can lie between two lines."""
-    return max(latest(one), latest(other)) - min(earliest(one), earliest(other))
-
-
-def _works_once(case: Case, one: Leadership, unit: int) -> bool:
-    """Whether a leadership is a single line that is no late work, and that Onethrone did not cut short."""
-    line, until = one.work_reports[0], latest(one.work_reports[0]) + unit
-    own = case.those("act", "lead", "want", "started", "stopped", by=one.host)
-    may_be_late = any(before["f"] == "act" for before, op in pairwise(own) if op is line)
-    if len(one.work_reports) > 1 or line["value"].get("folded") or may_be_late:
-        return False
-    kills = joined(moment for moment in moments(case) if has(moment.may, one.host, "down", "stopping"))
-    return until < min(case.shutdown, case.horizon) and not any(a <= until and latest(line) <= b for a, b in kills)
 
 
 def _is_turn(case: Case, old: Leadership, new: Leadership) -> bool:

@@ -1,0 +1,134 @@
+"""Learns which of the lock service's keys is the candidates' lock (checker/rules.md, "Ownership").
+
+The lock service lists every key that expires, including heartbeats and caches. The rules:
+
+1.  A key is *plausible* if it explains all work before the first fault, and at least the first line of the run.
+2.  A plausible key is *confirmed* if it changed hands together with the work: a candidate got it, and started to work
+    at once, after another candidate had done the same. One candidate is enough if it announced a new leadership.
+3.  A key *shows no owner* if two candidates had the same name in it, as with a constant value, or if its name changed
+    under one working candidate, as with a timestamp. It never proves anything. But if it changed hands, it may be the
+    real lock, so it explains all work while it is held.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import pairwise
+from operator import attrgetter
+from typing import NamedTuple
+
+from onethrone.checker.facts.table import Table, derived
+from onethrone.plugins.leases.checker.candidates import lease_of
+from onethrone.plugins.leases.checker.run_part import candidates_of
+from onethrone.plugins.leases.checker.tenures import Tenure, first_work, last_work, seen_tenures
+from onethrone.plugins.leases.checker.unowned_work import starts_promptly, unowned_work
+
+
+class LockKeys(NamedTuple):
+    """The keys that may be the lock."""
+
+    with_owner: list[str]
+    """The confirmed keys if there are any, or else the plausible keys. The likeliest comes first."""
+    without_owner: list[str]
+    """The keys that show no owner, but changed hands."""
+    is_confirmed: bool
+
+
+@derived
+def lock_keys(table: Table) -> LockKeys:
+    """Returns the keys that may be the lock. There are none in a history without `locks` ops."""
+    plausible, confirmed, without_owner = [], [], []
+    for key in _plausible_keys(table):
+        handovers = list(_handovers(table, key))
+        if _shows_owner(table, key):
+            plausible.append(key)
+            if any(old.owner != new.owner for old, new in handovers):
+                confirmed.append(key)
+        elif any(winner(table, old) != winner(table, new) for old, new in handovers):
+            without_owner.append(key)
+
+    def wins(key: str) -> int:
+        return len([tenure for tenure in seen_tenures(table)[key] if winner(table, tenure)])
+
+    return LockKeys(sorted(confirmed or plausible, key=wins, reverse=True), without_owner, bool(confirmed))
+
+
+def _plausible_keys(table: Table) -> Iterator[str]:
+    """Yields the keys that somebody held before the first fault, and that explain all work until then."""
+    reports = table.ops("act")
+    if not reports:
+        return
+    calm_until = min([table.shutdown_at, *(fault.since for fault in table.faults)])
+    until = max(calm_until, reports[0].latest + 1)
+    for key, tenures in seen_tenures(table).items():
+        if not any(workers(table, tenure) for tenure in tenures if tenure.since < until):
+            continue
+        if all(work.uncertainty for work in unowned_work(table, key, until)):
+            yield key
+
+
+def workers(table: Table, tenure: Tenure) -> list[str]:
+    """Returns the candidates that seem to have worked during a tenure."""
+    return [host for host in candidates_of(table.run) if first_work(table, host, tenure.since, tenure.until)]
+
+
+@derived
+def winner(table: Table, tenure: Tenure) -> str | None:
+    """Returns the candidate that seems to have got the key, because it started to work at once, or None."""
+    hosts = [host for host in candidates_of(table.run) if starts_promptly(table, tenure, host)]
+    # A free key is taken by a request. A key with a queue is also passed on by its previous owner's request.
+    if tenure.began and tenure.began.value.replies_to and not tenure.follows_rival:
+        hosts = [host for host in hosts if host in tenure.began.value.replies_to]
+
+    def worked_until(host: str) -> int:
+        work = last_work(table, host, tenure.since, tenure.until)
+        return work.until if work else tenure.since
+
+    return max(hosts, key=worked_until, default=None)
+
+
+def _handovers(table: Table, key: str) -> Iterator[tuple[Tenure, Tenure]]:
+    """Yields the consecutive tenures with a winner between which the work changed hands too."""
+    won = [(tenure, host) for tenure in seen_tenures(table)[key] if (host := winner(table, tenure))]
+    for (old, old_host), (new, host) in pairwise(won):
+        if host == old_host:
+            is_new_work = _has_op(table, host, "lead", new.since, new.until)
+            is_new_work = is_new_work and not _has_op(table, host, "started", old.since, new.until)
+        else:
+            is_new_work = first_work(table, host, old.seen_at, new.since) is None
+        if is_new_work and not _may_be_restart(table, new, host):
+            yield old, new
+
+
+def _may_be_restart(table: Table, tenure: Tenure, host: str) -> bool:
+    """Returns True if a tenure may be the heartbeat of a candidate that had just started, and not its winner's lock."""
+    if tenure.began and tenure.began.value.replies_to == [host] and not tenure.began.value.is_sampled:
+        return False
+    since = tenure.since - max(lease_of(table).duration_ns, table.run.boot_ns)
+    others = (other for other in candidates_of(table.run) if other != host)
+    restarts = (op for other in others for op in table.by_host("started")[other][1:])
+    return any(since <= op.time <= tenure.seen_at for op in restarts)
+
+
+def _has_op(table: Table, host: str, name: str, since: int, until: int) -> bool:
+    """Returns True if a host has an op with this name between two times."""
+    ops = table.by_host(name)[host]
+    position = bisect_left(ops, since, key=attrgetter("latest"))
+    return position < len(ops) and ops[position].earliest <= until
+
+
+def _shows_owner(table: Table, key: str) -> bool:
+    """Returns False if a key's names do not tell its holders apart, or change while the holder stays the same."""
+    tenures = seen_tenures(table)[key]
+    host_by_name: dict[str | None, str] = {}
+    for tenure in tenures:
+        hosts = workers(table, tenure)
+        host = hosts[0] if len(hosts) == 1 else winner(table, tenure)
+        if host and host_by_name.setdefault(tenure.owner, host) != host:
+            return False
+    for old, new in pairwise(tenures):
+        hosts = workers(table, old)
+        if new.follows_rival and not old.has_expired and len(hosts) == 1 and hosts == workers(table, new):
+            return False
+    return True
