@@ -3,14 +3,16 @@
 import contextlib
 import socket
 import struct
-import time
 
 import pytest
 
+from onethrone.harness.systems.interface import Ensemble, Node
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.plugins.leases.injector.lookups import zookeeper as lookup_module
 from onethrone.plugins.leases.injector.lookups.interface import TooManyKeys
+from onethrone.plugins.leases.systems import stores
 from tests.plugins.leases.stores.loopback import DEADLINE_S, ProxiedStore, StoreServer
+from tests.support.deadlines import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -26,6 +28,8 @@ def server(tmp_path_factory):
         f"clientPortAddress={server.address}\nclientPort={server.port}\npreAllocSize=64\n"
     )
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", "/usr/share/java/zookeeper.jar"]
+    store = stores.create("zookeeper", Ensemble({"n1": Node("n1", 1, server.address, str(folder))}))
+    java += [flag for flag in store.system.server("n1").argv if flag.startswith("-Dznode.")]
     with server.running([*java, "org.apache.zookeeper.server.ZooKeeperServerMain", folder / "zoo.cfg"], folder):
         yield server
 
@@ -99,10 +103,8 @@ def test_the_lookup_survives_the_expiry_of_its_session(zookeeper, monkeypatch):
     monkeypatch.setattr(lookup_module, "_SESSION_TIMEOUT_MS", 200)
     zookeeper.owners()
     reader, _ = zookeeper.lookup._streams
-    deadline = time.monotonic() + DEADLINE_S
-    while not reader.at_eof():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    wait_until(reader.at_eof)
+    assert reader.at_eof()
     monkeypatch.undo()
 
     assert zookeeper.owners() == {}
@@ -127,3 +129,17 @@ def test_creates_are_named_by_whether_the_node_is_ephemeral(zookeeper):
 
     expected = ["connect", "create", "create ephemeral", "create ephemeral", "getData", "closeSession"]
     assert zookeeper.request_names() == expected
+
+
+def test_a_lock_service_soon_removes_an_empty_container(zookeeper):
+    with session(zookeeper) as client:
+        create(client, "/empty", CONTAINER, CREATE_CONTAINER)
+        create(client, "/empty/a", EPHEMERAL)
+        delete(client, "/empty/a")
+
+        def is_removed() -> bool:
+            zookeeper.owners()
+            return "/empty" not in zookeeper.lookup._known_paths
+
+        wait_until(is_removed)
+        assert is_removed()
