@@ -77,8 +77,8 @@ def test_a_wrong_password_is_reported_in_the_words_of_redis(server):
 
 
 def test_a_script_has_one_name_by_its_text_and_by_its_hash(redis):
-    digest = hashlib.sha1(b"return(2)").hexdigest()
-    assert send(redis, "ping", "eval return(2) 0", f"EVALSHA {digest.upper()} 0") == ["+PONG", ":2", ":2"]
+    digest = hashlib.sha1(b"return(3)").hexdigest()
+    assert send(redis, "ping", "eval return(3) 0", f"EVALSHA {digest.upper()} 0") == ["+PONG", ":3", ":3"]
     assert redis.request_names() == [f"EVAL {digest[:4]}"] * 2
 
 
