@@ -17,6 +17,9 @@ import msgspec
 
 PLAN, FAST_PLAN, REQUEST, LOG = "plan.toml", "fast-plan.toml", "request.json", "experiments.jsonl"
 
+type FinalVerdict = Literal["passed", "warnings", "failed", "inconclusive", "unconfirmed", "no-effect"]
+"""With "no-effect", the request that the experiment's fault waited for never came."""
+
 
 class ExperimentRequest(msgspec.Struct):
     """What the process needs besides the plans. `end_by` is the `time.monotonic` value by which it has to exit."""
@@ -36,8 +39,7 @@ class ExperimentFinished(msgspec.Struct, tag="finished", tag_field="what", omit_
 
     name: str
     """What it did, for people, such as "holder: lose the reply to SET"."""
-    verdict: Literal["passed", "warnings", "failed", "inconclusive", "unconfirmed", "no-effect"]
-    """With "no-effect", the request that its fault waited for never came."""
+    verdict: FinalVerdict
     in_sweep: bool = False
     is_fast: bool = False
     """Whether it used the plan with shortened timeouts."""

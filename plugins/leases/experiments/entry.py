@@ -6,13 +6,13 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from onethrone.harness.runs import options
 from onethrone.harness.util.process.user_namespace import as_root
 from onethrone.plugins.leases.experiments import namespaces
-from onethrone.plugins.leases.experiments.testbed import Testbed
+from onethrone.plugins.leases.experiments.testbed import StoreServer, Testbed
 
 
 def become_root() -> None:
@@ -26,6 +26,16 @@ def load_testbed(path: Path, resources: contextlib.ExitStack) -> Testbed:
     """Loads the plan in a file, and fetches its programs. Raises UsageError."""
     plan, _ = options.plan_of({"plan": path}, resources, default_lab=False)
     return Testbed(plan, resources)
+
+
+def share_store(testbeds: Sequence[Testbed]) -> StoreServer | None:
+    """Starts one lock service for all experiments on these testbeds, if one for each would cost too much."""
+    if not testbeds[0].protocol_type.is_shared:
+        return None
+    store = StoreServer(testbeds[0])
+    for testbed in testbeds:
+        testbed.shared_store = store
+    return store
 
 
 def run_isolated(task: Callable[[], int]) -> int:

@@ -18,7 +18,6 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.model.extensions import parse_run
-from onethrone.harness import HarnessError
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.scheduling import run_schedule
@@ -29,7 +28,6 @@ from onethrone.harness.util.terminal.progress import Progress
 from onethrone.nemesis.injector import cpu_wait, starvation
 from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.leases.checker.ops import SESSION_LOCKS
-from onethrone.plugins.leases.checker.run_part import LeaseTerms
 from onethrone.plugins.leases.experiments import tls
 from onethrone.plugins.leases.experiments.candidate_faults import CandidateFaults
 from onethrone.plugins.leases.experiments.candidate_process import CandidateProcess
@@ -43,7 +41,7 @@ from onethrone.plugins.leases.injector.lookups.catalog import LOOKUPS
 from onethrone.plugins.leases.injector.lookups.interface import Streams
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 from onethrone.plugins.leases.runs.rules import LeaseRules
-from onethrone.plugins.leases.systems.parts import candidates_of, terms_of, traits_of
+from onethrone.plugins.leases.systems.parts import traits_of
 
 POLL_S = 0.05
 STORE_REQUEST_S = 10.0
@@ -66,25 +64,35 @@ class SeenRequest(msgspec.Struct, array_like=True):
     can_fail: bool
 
 
-class CannotStart(HarnessError):
-    """The lock service or the candidates did not get ready for the first fault."""
+class Observations(msgspec.Struct):
+    """What an experiment saw besides its history.
 
-
-def run_experiment(testbed: Testbed, schedule: Schedule, folder: RunFolder, progress: Progress) -> list[SeenRequest]:
-    """Runs a schedule, and returns the requests that the candidates sent during it.
-
-    The caller must be process 1 of its PID namespace, have no other threads, and exit afterward.
-
-    Raises:
-        CannotStart: No fault could be injected. The history has an end all the same.
+    Attributes:
+        requests: What the candidates sent during the schedule.
+        missed_request: Whether a fault waited for a request, and none of those that did was injected.
+        was_starved: Whether the machine was short of CPU time at some point.
+        problem: Why the lock service or the candidates did not get ready for the first fault, if they did not.
     """
+
+    requests: list[SeenRequest] = []
+    missed_request: bool = False
+    was_starved: bool = False
+    problem: str = ""
+
+
+class _CannotStart(Exception):
+    """Its text is `Observations.problem`."""
+
+
+def run_experiment(testbed: Testbed, schedule: Schedule, folder: RunFolder, progress: Progress) -> Observations:
+    """Runs a schedule. The caller must be process 1 of its PID namespace, have no other threads, and exit afterward."""
     store = testbed.shared_store or StoreServer(testbed)
-    hosts = [testbed.create_host(name) for name in candidates_of(testbed.system.profile())]
+    hosts = [testbed.create_host(name) for name in testbed.candidates]
     with contextlib.closing(Recorder(folder.history)) as recorder:
         experiment = _Experiment(testbed, schedule, folder, recorder, progress, store)
         # Not `asyncio.run`, which would wait for every open connection to be closed.
         asyncio.new_event_loop().run_until_complete(experiment.run(hosts))
-    return experiment.requests
+    return experiment.seen
 
 
 class _Experiment:
@@ -99,9 +107,7 @@ class _Experiment:
     ) -> None:
         self._testbed, self._folder, self._recorder, self._progress = testbed, folder, recorder, progress
         self._store = store
-        lease = terms_of(testbed.system.profile())
-        assert lease is not None
-        self._lease: LeaseTerms = lease
+        self._lease = lease = testbed.lease
         self._schedule = schedule.in_units_of(lease.duration_s)
         requested = list(dict.fromkeys(fault.type for fault in schedule.faults))
         first_op = recorder.note("controller", "info", "run", testbed.run_op | {"requested_faults": requested})
@@ -118,10 +124,10 @@ class _Experiment:
         self._schedule_began_s: float | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._errors: list[str] = []
-        self.requests: list[SeenRequest] = []
+        self.seen = Observations()
 
     async def run(self, hosts: list[NamespaceHost]) -> None:
-        """Starts everything, follows the schedule, and ends the history. Raises CannotStart."""
+        """Starts everything, follows the schedule, and ends the history."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_own_error)
         loop.add_signal_handler(signal.SIGCHLD, self._reap)
@@ -129,11 +135,12 @@ class _Experiment:
         try:
             locks = await self._start_store()
             await self._start_candidates(hosts, locks)
-            await asyncio.to_thread(self._follow_schedule, NemesisLink(self._candidates))
+            await asyncio.to_thread(self._follow_schedule, link := NemesisLink(self._candidates))
+            self.seen.missed_request = any(fault.when for fault in self._schedule.faults) and not link.has_fired
             await locks.report_now()
-        except CannotStart as error:
-            self._errors.append(error.message)
-            raise
+        except _CannotStart as error:
+            self.seen.problem = str(error)
+            self._errors.append(str(error))
         finally:
             await self._finish()
 
@@ -155,7 +162,7 @@ class _Experiment:
                 await locks.has_answered.wait()
         except TimeoutError:
             last_line = self._store.output().decode(errors="replace").strip().rpartition("\n")[2]
-            raise CannotStart(f"the lock service did not answer within {boot_s:g} s: {last_line}") from None
+            raise _CannotStart(f"the lock service did not answer within {boot_s:g} s: {last_line}") from None
         # No fault can hit the lock service, so there is no need to read its role from its log.
         sid = self._testbed.store_node.sid
         state = {"sid": sid, "role": "LEADING", "phase": "broadcast", "leader": sid, "epoch": 1, "established": True}
@@ -196,13 +203,13 @@ class _Experiment:
                 await asyncio.sleep(QUEUE_S)
 
     async def _await_start(self, process: CandidateProcess, is_ready: Callable[[], bool], task: str) -> None:
-        """Waits until a candidate `is_ready`. Raises CannotStart, which says that it did not do its `task`."""
+        """Waits until a candidate `is_ready`. Raises _CannotStart, which says that it did not do its `task`."""
         within_s = traits_of(self._testbed.system.profile()).first_work_s
         give_up_at = time.monotonic() + within_s
         while not is_ready():
             if time.monotonic() > give_up_at:
                 quote = f"; it last printed: {process.last_line[:200]}" if process.last_line else ""
-                raise CannotStart(f"{process.host.name} did not {task} within {within_s:g} s{quote}")
+                raise _CannotStart(f"{process.host.name} did not {task} within {within_s:g} s{quote}")
             await asyncio.sleep(POLL_S)
 
     @property
@@ -249,9 +256,9 @@ class _Experiment:
         if request.is_routine or request.name is None:
             return
         self._has_asked.add(host)
-        if self._schedule_began_s is not None and len(self.requests) < REQUESTS_MAX:
+        if self._schedule_began_s is not None and len(self.seen.requests) < REQUESTS_MAX:
             at_s, was_working = time.monotonic() - self._schedule_began_s, host in self._monitor.working()
-            self.requests.append(SeenRequest(host, request.name, at_s, was_working, request.error is not None))
+            self.seen.requests.append(SeenRequest(host, request.name, at_s, was_working, request.error is not None))
 
     def _on_locks(self, value: dict[str, Any], at_ns: int) -> None:
         self._has_seen_locks = self._has_seen_locks or "changes" in value
@@ -278,6 +285,7 @@ class _Experiment:
             if event := wakeups.wake(time.monotonic_ns()):
                 # This process is the network of every host, so its delays are theirs.
                 f, value = event
+                self.seen.was_starved = True
                 at_ns = value.pop("host_time")
                 for host in hosts:
                     self._monitor.report(host, f, value, controller_ns=at_ns)

@@ -23,6 +23,8 @@ class NemesisLink:
     def __init__(self, candidates: Mapping[str, CandidateFaults]) -> None:
         self._candidates = candidates
         self._loop = asyncio.get_running_loop()
+        self.has_fired = False
+        """Whether a request has triggered a fault."""
 
     def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, InjectorAnswer]:
         """Carries out each host's request, and returns the answers. Each step has a timeout of its own."""
@@ -85,7 +87,7 @@ class NemesisLink:
         if not fired.done():
             error = f"no {request_name} request was sent within {when.within_s:g} s"
             return {host: InjectorAnswer(ok=False, error=error, host=host) for host in requests}
-        host, began_ns = fired.result()
+        (host, began_ns), self.has_fired = fired.result(), True
         if when.after_ms:
             await asyncio.sleep(when.after_ms / 1000)
             return await self._send_all({host: requests[host]})

@@ -92,7 +92,10 @@ class RequestProxy:
     def refuse(self) -> None:
         """Resets the open connections, and refuses new ones until `listen` is called."""
         if self._server is not None:
-            self._server.close()
+            # asyncio cannot finish a connection that it has accepted after its server is closed, so those go first.
+            loop = asyncio.get_running_loop()
+            loop.remove_reader(self._server.sockets[0].fileno())
+            loop.call_soon(self._server.close)
             self._server = None
         for connection in self._connections:
             connection.cut()

@@ -1,4 +1,4 @@
-"""The child process of `plugins.leases.experiments.single`."""
+"""The child process of `plugins.leases.runs.as_experiment`."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from onethrone.harness.runs.phases.prepare import save_plan
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal.progress import LogFile, Progress
 from onethrone.plugins.leases.experiments import entry
-from onethrone.plugins.leases.experiments.experiment import CannotStart, run_experiment
-from onethrone.plugins.leases.experiments.single import PROBLEM
+from onethrone.plugins.leases.experiments.experiment import run_experiment
+from onethrone.plugins.leases.runs.as_experiment import PROBLEM
 
 
 def main(argv: list[str]) -> int:
@@ -27,10 +27,9 @@ def main(argv: list[str]) -> int:
 
     def task() -> int:
         signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_codes.INTERRUPTED))
-        try:
-            run_experiment(testbed, written_schedule.load(folder.schedule), folder, progress)
-        except CannotStart as error:
-            problem.write_text(error.message, encoding="utf-8")
+        seen = run_experiment(testbed, written_schedule.load(folder.schedule), folder, progress)
+        if seen.problem:
+            problem.write_text(seen.problem, encoding="utf-8")
             return exit_codes.HARNESS_FAILED
         return 0
 

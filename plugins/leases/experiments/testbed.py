@@ -26,6 +26,7 @@ from onethrone.harness.util.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.plugins.leases.experiments.namespaces import DIRECTORY, ENVIRONMENT, NamespaceHost
 from onethrone.plugins.leases.experiments.protocols.catalog import PROTOCOLS
 from onethrone.plugins.leases.systems import candidate, candidate_on_host
+from onethrone.plugins.leases.systems.parts import candidates_of, terms_of
 from onethrone.plugins.leases.systems.system import LeaseSystem
 from onethrone.plugins.system_files.commands_on_host import Commands
 
@@ -93,6 +94,9 @@ class Testbed:
         system = system_of(plan, self._ensemble)
         assert isinstance(system, LeaseSystem)
         self.system, self.store_node = system, system.store.nodes[0]
+        lease = terms_of(system.profile())
+        assert lease is not None
+        self.lease, self.candidates = lease, list(candidates_of(system.profile()))
         self.protocol_type = PROTOCOLS[system.store.table.protocol]
         self.specs = {host: system.server(host) for host in nodes}
         self._files = {host: spec.read_files() for host, spec in self.specs.items()}

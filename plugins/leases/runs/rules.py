@@ -23,8 +23,7 @@ from onethrone.nemesis.schedule import Schedule
 from onethrone.plugins.leases.checker.mutual_exclusion import TURNS_UNCLEAR
 from onethrone.plugins.leases.checker.run_part import LeaseTerms, lease_terms
 from onethrone.plugins.leases.checker.watch import LeaseFailoverWatch
-from onethrone.plugins.leases.experiments import single, suitability
-from onethrone.plugins.leases.runs import lock_owners
+from onethrone.plugins.leases.runs import as_experiment, experiment_suitability, lock_owners
 from onethrone.plugins.leases.runs.first_work import await_first_work
 from onethrone.plugins.leases.runs.monitor import LeaseMonitor
 from onethrone.plugins.leases.runs.run_op import with_lease
@@ -50,20 +49,20 @@ class LeaseRules(ElectionRules):
 
     def own_runner(self, plan: Plan, schedule: Schedule) -> Runner | None:
         """Returns what runs the schedule as an experiment, if it is one. Raises UsageError if that is impossible."""
-        if not suitability.is_experiment(schedule):
+        if not experiment_suitability.is_experiment(schedule):
             return None
         where = written_schedule.name_of(plan.nemesis.schedule)
-        if why := suitability.why_impossible(plan):
+        if why := experiment_suitability.why_impossible(plan):
             raise UsageError(f"faults cannot be injected at requests, because {why}", where=where)
         roles = roles_of(plan, self.system)
-        problems = {fault.id: suitability.fault_problem(fault, roles) for fault in schedule.faults}
+        problems = {fault.id: experiment_suitability.fault_problem(fault, roles) for fault in schedule.faults}
         if lines := [f"{where}: {fault}: {problem}" for fault, problem in problems.items() if problem]:
             raise UsageError(
                 "\n".join(lines),
                 remedy="A schedule with faults at requests runs without a lab. Its other faults can only kill, stop, "
                 "pause or refuse candidates.",
             )
-        return single.run_in_child
+        return as_experiment.run_in_child
 
     def describe_start(self) -> str:
         """Returns the progress message for waiting until the lock service is ready."""

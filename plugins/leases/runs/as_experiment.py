@@ -1,4 +1,4 @@
-"""Runs one schedule as an experiment, for `run --schedule`, `shrink` and `bisect`. `single_child` does the work."""
+"""Runs one schedule as an experiment, for `run --schedule`, `shrink` and `bisect`. `CHILD` does the work."""
 
 from __future__ import annotations
 

@@ -1,0 +1,167 @@
+"""The process that runs a campaign's experiments, many at a time (`harness.campaign.jobs.experiment_log`)."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import itertools
+import os
+import secrets
+import shutil
+import signal
+import time
+from collections import Counter, deque
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.jobs import experiment_log
+from onethrone.harness.campaign.jobs.experiment_log import (
+    ExperimentEvent,
+    ExperimentFinished,
+    ExperimentRequest,
+    ExperimentsImpossible,
+    FinalVerdict,
+    SweepPlanned,
+)
+from onethrone.harness.hosts.provision import restrictions
+from onethrone.plugins.leases.experiments import agenda, attempt, entry, pace
+from onethrone.plugins.leases.experiments.agenda import Series, Task
+from onethrone.plugins.leases.experiments.attempt import Attempt, AttemptResult
+
+RUNNING = "running"
+"""The subfolder for attempts whose experiment has no verdict yet."""
+KEPT_MAX = 6
+"""Maximum number of runs that are kept for one kind of result. One bug can fail hundreds of experiments."""
+
+
+def main(argv: list[str]) -> int:
+    """Runs the experiments in the folder `argv[0]`, until their time is up or SIGTERM arrives."""
+    folder = Path(argv[0]).absolute()
+    request = msgspec.json.decode((folder / experiment_log.REQUEST).read_bytes(), type=ExperimentRequest)
+    with contextlib.ExitStack() as resources:
+        try:
+            restrictions.require_user_namespace()
+            entry.become_root()
+            all_series = [Series(entry.load_testbed(folder / experiment_log.PLAN, resources))]
+            if (fast := folder / experiment_log.FAST_PLAN).exists():
+                all_series.append(Series(entry.load_testbed(fast, resources), is_fast=True))
+        except UsageError as error:
+            _append(folder, ExperimentsImpossible(error.message))
+            return 0
+        shutil.rmtree(folder / RUNNING, ignore_errors=True)
+        resources.callback(shutil.rmtree, folder / RUNNING, ignore_errors=True)
+        return entry.run_isolated(_Search(folder, request, all_series).run)
+
+
+def _append(folder: Path, event: ExperimentEvent) -> None:
+    with (folder / experiment_log.LOG).open("ab") as log:
+        log.write(msgspec.json.encode(event) + b"\n")
+
+
+def _finished_before(folder: Path) -> set[tuple[str, bool]]:
+    """Returns the name of each experiment in the log, and whether it was fast."""
+    finished = set()
+    with contextlib.suppress(FileNotFoundError), (folder / experiment_log.LOG).open("rb") as log:
+        for line in log:
+            with contextlib.suppress(*JSON_ERRORS):
+                if isinstance(event := msgspec.json.decode(line, type=ExperimentEvent), ExperimentFinished):
+                    finished.add((event.name, event.is_fast))
+    return finished
+
+
+class _Search:
+    def __init__(self, folder: Path, request: ExperimentRequest, all_series: list[Series]) -> None:
+        self._folder, self._request, self._all_series = folder, request, all_series
+        self._finished_before = _finished_before(folder)
+        # Observations run again after a restart, because the log does not have the requests that they saw.
+        self._tasks = (
+            task
+            for task in agenda.tasks(all_series, request.seed)
+            if task is None or task.role or not self._has_finished_before(task)
+        )
+        self._repeats: deque[Task] = deque()
+        self._running: dict[int, tuple[Task, Attempt]] = {}
+        self._numbers = itertools.count()
+        self._kept: Counter[str] = Counter()
+        """How many runs are kept for each code of a violation or warning, and for each other verdict."""
+        self._is_sweep_announced = self._is_over = False
+
+    def run(self) -> int:
+        """Runs as process 1 of the experiments' namespaces, so whatever still runs ends when this returns."""
+        signal.signal(signal.SIGTERM, lambda *_: setattr(self, "_is_over", True))
+        store = entry.share_store([series.testbed for series in self._all_series])
+        gc.freeze()  # or else each child's collector would copy all of this process's memory
+        machine, is_sweeping = pace.Pace(), True
+        while not self._is_over and time.monotonic() < self._request.end_by:
+            self._reap(store.pid if store else None)
+            if machine.may_start(len(self._running), is_sweeping=is_sweeping) and (task := self._next_task()):
+                is_sweeping = task.in_sweep or not self._is_sweep_announced or (is_sweeping and bool(task.results))
+                folder = self._folder / RUNNING / str(next(self._numbers))
+                started = Attempt(task.series.testbed, task.experiment.schedule, folder)
+                self._running[started.pid] = task, started
+            if store:
+                store.forget_output()
+            time.sleep(pace.TICK_S)
+        return 0
+
+    def _has_finished_before(self, task: Task) -> bool:
+        return (task.experiment.name, task.series.is_fast) in self._finished_before
+
+    def _next_task(self) -> Task | None:
+        """Returns the next task to attempt, or None if there is none now."""
+        task = self._repeats.popleft() if self._repeats else next(self._tasks, None)
+        if not self._is_sweep_announced and (size := self._all_series[0].sweep_size):
+            self._is_sweep_announced = True
+            _append(self._folder, SweepPlanned(size))
+        self._is_over |= task is None and not self._running
+        return task
+
+    def _reap(self, store_pid: int | None) -> None:
+        """Handles the attempts that have ended, and ends those that are overdue."""
+        for pid, (_, each) in self._running.items():
+            if time.monotonic() > each.overdue_at:
+                os.kill(pid, signal.SIGKILL)
+        while self._running and (ended := os.waitpid(-1, os.WNOHANG))[0]:
+            pid, status = ended
+            if pid == store_pid:
+                raise ChildProcessError("the shared lock service exited")  # the campaign starts this process again
+            if pid in self._running:
+                task, each = self._running.pop(pid)
+                task.results.append(each.finish(os.waitstatus_to_exitcode(status)))
+                self._on_result(task)
+
+    def _on_result(self, task: Task) -> None:
+        """Repeats the task, or logs its verdict."""
+        confirmed = {code for code, count in self._kept.items() if count >= KEPT_MAX}
+        concluded = attempt.conclusion(task.results, confirmed)
+        if concluded is None:
+            self._repeats.append(task)
+            return
+        (verdict, result), series = concluded, task.series
+        if task.role:
+            series.seen[task.role] = result.seen.requests
+        if task.role and result.seen.problem and not series.is_fast and not any(series.seen.values()):
+            _append(self._folder, ExperimentsImpossible(f"without a lab, {result.seen.problem}"))
+            self._is_over = True
+        elif not self._has_finished_before(task):
+            kept = self._keep(task, verdict, result)
+            name, seed = task.experiment.name, self._request.seed
+            _append(self._folder, ExperimentFinished(name, verdict, task.in_sweep, series.is_fast, seed, kept))
+        for each in task.results:
+            shutil.rmtree(each.folder, ignore_errors=True)
+
+    def _keep(self, task: Task, verdict: FinalVerdict, result: AttemptResult) -> str:
+        """Keeps the run if it shows something new, and returns the name of its subfolder, or else ""."""
+        if result.verdict is None or verdict in ("no-effect", "unconfirmed"):
+            return ""
+        findings = result.verdict.violations or [*result.verdict.warnings, *result.verdict.unconfirmed]
+        kinds = {finding.code for finding in findings} or {verdict}
+        if all(self._kept[kind] >= (1 if kind == "passed" else KEPT_MAX) for kind in kinds):
+            return ""
+        self._kept.update(kinds)
+        name = f"kept-{secrets.token_hex(6)}"
+        attempt.keep(result, task.series.testbed, self._folder / name)
+        return name
