@@ -13,6 +13,7 @@ from onethrone.harness.results.timeline.timeline import InjectedFault, Timeline
 from onethrone.plugins.known_bugs.finding_signatures import SLACK_NS, SignatureEvidence, separates
 from onethrone.plugins.known_bugs.findings import KnownBug
 from onethrone.plugins.leases.checker.overlap_causes import AFTER_PAUSE
+from onethrone.plugins.leases.checker.ownership import WORK_WITHOUT_LOCK
 from onethrone.plugins.leases.checker.run_part import lease_terms, libraries_of
 from onethrone.plugins.leases.timeline import LeaseLeadership
 from onethrone.plugins.leases.tracker import leaderships_in, lease_in, store_version
@@ -66,12 +67,18 @@ def _isolates(fault: InjectedFault, host: str, run: SignatureEvidence) -> bool:
 
 
 def _older_leadership(violation: ViolationRecord, run: SignatureEvidence) -> LeaseLeadership | None:
-    """Returns the leadership that should have ended in an unexplained overlap, or None for other violations."""
-    if violation.code != "overlap" or violation.explained_by or violation.since is None:
+    """Returns the leadership that went on in an unexplained overlap or without its lock, or else None."""
+    is_overlap = violation.code == "overlap" and not violation.explained_by
+    if not (is_overlap or _is_after_lost_lock(violation)) or violation.since is None:
         return None
     older = next((host for host in violation.servers if host != violation.leader), "")
     earlier = [own for own in leaderships_in(run.timeline).of(older) if own.since <= violation.since]
     return earlier[-1] if earlier else None
+
+
+def _is_after_lost_lock(violation: ViolationRecord) -> bool:
+    """Returns True if a violation is the work of a leader that no longer held its lock."""
+    return violation.code == WORK_WITHOUT_LOCK.code and "late_s" in violation.numbers
 
 
 def _faults_that_isolate(
@@ -125,9 +132,21 @@ def works_on_after_refusal(violation: ViolationRecord, run: SignatureEvidence) -
 
 
 def renews_expired_lock(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if a candidate took over from a paused leader, which then resumed work and never noticed."""
+    """Returns True if a leader lost its lock in a pause, and then resumed work and never noticed."""
+    if violation.code == WORK_WITHOUT_LOCK.code:
+        return _never_stops_after_pause(violation, run)
     resumed = _resumed_leadership(violation, run)
     return resumed is not None and not _stopped_by_itself(resumed[0], run)
+
+
+def _never_stops_after_pause(violation: ViolationRecord, run: SignatureEvidence) -> bool:
+    """Returns True if work without the lock began during or soon after a pause of that leader, and never ended."""
+    host = violation.servers[0]
+    own = [one for one in leaderships_in(run.timeline).of(host) if one.since <= violation.time]
+    if not own or _stopped_by_itself(own[-1], run):
+        return False
+    pauses = run.faults_during(violation.time - _lease_ns(run) - SLACK_NS, violation.time)
+    return any(host in pause.affected("paused") and own[0].since <= pause.since for pause in pauses)
 
 
 def works_until_renew_deadline(violation: ViolationRecord, run: SignatureEvidence) -> bool:
@@ -159,8 +178,10 @@ def _resumed_leadership(violation: ViolationRecord, run: SignatureEvidence) -> t
 
 
 def expired_waiter_wins(violation: ViolationRecord, run: SignatureEvidence) -> bool:
-    """Returns True if two leaders shared a token, and one had been isolated while waiting until its lease expired."""
-    if violation.code != "token-reused" or len(violation.servers) < 2:
+    """Returns True if a waiter was isolated until its lease expired, and then shared a token or had no lock."""
+    is_shared = violation.code == "token-reused" and len(violation.servers) > 1
+    is_never_held = violation.code == WORK_WITHOUT_LOCK.code and not _is_after_lost_lock(violation)
+    if not (is_shared or is_never_held):
         return False
     for host in violation.servers:
         leaderships = [own for own in leaderships_in(run.timeline).of(host) if own.since <= violation.time]

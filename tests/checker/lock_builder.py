@@ -62,11 +62,13 @@ class LockHistoryBuilder(LeaseHistoryBuilder):
             if time > until or any(begin < time < end for begin, end in self.outages):
                 continue
             is_blind = any(last <= begin < time for begin, _ in self.outages)
+            is_given_up = any(owner is None and not expired for _, owner, _, expired in pending)
+            held_back = {by for _, _, by, _ in pending if by and is_given_up and not self.is_sampled}
             value = {
                 "changes": {key: owner for key, owner, _, _ in pending},
                 "window_ns": round(1e9 * (time - last if is_blind else min(LOOK_S, time - last))),
                 "expired": [key for key, _, _, expired in pending if expired],
-                "replies_to": [] if self.is_sampled else sorted({by for _, _, by, _ in pending if by}),
+                "replies_to": sorted(held_back),
                 "is_sampled": self.is_sampled or is_blind,
             }
             self.add("n1", "info", "locks", value, at=time)

@@ -5,9 +5,11 @@ The lock service lists every key that expires, including heartbeats and caches. 
 1.  A key is *plausible* if it explains all work before the first fault, and at least the first line of the run.
 2.  A plausible key is *confirmed* if it changed hands together with the work: a candidate got it, and started to work
     at once, after another candidate had done the same. One candidate is enough if it announced a new leadership.
+    A change right after a rival's start does not count if the key may be that rival's heartbeat.
 3.  A key *shows no owner* if two candidates had the same name in it, as with a constant value, or if its name changed
-    under one working candidate, as with a timestamp. It never proves anything. But if it changed hands, it may be the
-    real lock, so it explains all work while it is held.
+    under one working candidate, as with a timestamp. It is never confirmed.
+4.  A plausible key that changed hands but is not confirmed is *doubtful*. It proves nothing. But it may be the real
+    lock, so it explains all work while anybody holds it.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
+from onethrone.checker.facts.intervals import Intervals, sweep
 from onethrone.checker.facts.table import Table, derived
 from onethrone.plugins.leases.checker.candidates import lease_of
 from onethrone.plugins.leases.checker.run_part import candidates_of
@@ -28,30 +31,32 @@ from onethrone.plugins.leases.checker.unowned_work import starts_promptly, unown
 class LockKeys(NamedTuple):
     """The keys that may be the lock."""
 
-    with_owner: list[str]
+    likely: list[str]
     """The confirmed keys if there are any, or else the plausible keys. The likeliest comes first."""
-    without_owner: list[str]
-    """The keys that show no owner, but changed hands."""
+    doubtful: list[str]
+    """The other keys that changed hands."""
     is_confirmed: bool
 
 
 @derived
 def lock_keys(table: Table) -> LockKeys:
     """Returns the keys that may be the lock. There are none in a history without `locks` ops."""
-    plausible, confirmed, without_owner = [], [], []
+    plausible, confirmed, doubtful = [], [], []
     for key in _plausible_keys(table):
         handovers = list(_handovers(table, key))
-        if _shows_owner(table, key):
+        shows_owner = _shows_owner(table, key)
+        if shows_owner:
             plausible.append(key)
-            if any(old.owner != new.owner for old, new in handovers):
-                confirmed.append(key)
+        if shows_owner and any(old.owner != new.owner and not _may_be_restart(table, new) for old, new in handovers):
+            confirmed.append(key)
         elif any(winner(table, old) != winner(table, new) for old, new in handovers):
-            without_owner.append(key)
+            doubtful.append(key)
 
     def wins(key: str) -> int:
         return len([tenure for tenure in seen_tenures(table)[key] if winner(table, tenure)])
 
-    return LockKeys(sorted(confirmed or plausible, key=wins, reverse=True), without_owner, bool(confirmed))
+    likely = sorted(confirmed or plausible, key=wins, reverse=True)
+    return LockKeys(likely, [key for key in doubtful if key not in likely], bool(confirmed))
 
 
 def _plausible_keys(table: Table) -> Iterator[str]:
@@ -77,9 +82,6 @@ def workers(table: Table, tenure: Tenure) -> list[str]:
 def winner(table: Table, tenure: Tenure) -> str | None:
     """Returns the candidate that seems to have got the key, because it started to work at once, or None."""
     hosts = [host for host in candidates_of(table.run) if starts_promptly(table, tenure, host)]
-    # A free key is taken by a request. A key with a queue is also passed on by its previous owner's request.
-    if tenure.began and tenure.began.value.replies_to and not tenure.follows_rival:
-        hosts = [host for host in hosts if host in tenure.began.value.replies_to]
 
     def worked_until(host: str) -> int:
         work = last_work(table, host, tenure.since, tenure.until)
@@ -97,18 +99,24 @@ def _handovers(table: Table, key: str) -> Iterator[tuple[Tenure, Tenure]]:
             is_new_work = is_new_work and not _has_op(table, host, "started", old.since, new.until)
         else:
             is_new_work = first_work(table, host, old.seen_at, new.since) is None
-        if is_new_work and not _may_be_restart(table, new, host):
+        if is_new_work:
             yield old, new
 
 
-def _may_be_restart(table: Table, tenure: Tenure, host: str) -> bool:
+def _may_be_restart(table: Table, tenure: Tenure) -> bool:
     """Returns True if a tenure may be the heartbeat of a candidate that had just started, and not its winner's lock."""
-    if tenure.began and tenure.began.value.replies_to == [host] and not tenure.began.value.is_sampled:
+    if tenure.seen_at not in _several_keys_held(table):  # the winner would have a heartbeat too
         return False
     since = tenure.since - max(lease_of(table).duration_ns, table.run.boot_ns)
-    others = (other for other in candidates_of(table.run) if other != host)
-    restarts = (op for other in others for op in table.by_host("started")[other][1:])
-    return any(since <= op.time <= tenure.seen_at for op in restarts)
+    others = (other for other in candidates_of(table.run) if other != winner(table, tenure))
+    return any(_has_op(table, other, "started", since, tenure.seen_at) for other in others)
+
+
+@derived
+def _several_keys_held(table: Table) -> Intervals:
+    """Returns when more than one key may have had an owner."""
+    held = {key: Intervals((one.since, one.until) for one in tenures) for key, tenures in seen_tenures(table).items()}
+    return sweep(held, len).where(lambda count: count > 1)
 
 
 def _has_op(table: Table, host: str, name: str, since: int, until: int) -> bool:

@@ -167,9 +167,9 @@ def check(table: Table) -> Result:
         findings.append(finding, (), is_tolerated=True)
     has_only_limits = findings.count == len(limits)
     unowned = ownership.report(table, findings, {host: Intervals(spans) for host, spans in reported.items()})
-    reasons: list[Reason] = []
-    if not ownership.shows_every_turn(table):
-        reasons += [turns] if turns else _uncertainties(leaderships(table))
+    reasons = [turns] if turns else list(_uncertainties(leaderships(table)))
+    if reasons and ownership.shows_every_turn(table):
+        reasons = []
     if has_only_limits and not turns:
         reasons += _uncertainties_about_late_reports(table, limits, unowned)
     return findings.result(_stats(table, limits) | ownership.stats(table), reasons, why_untested(table))
@@ -483,7 +483,7 @@ def _describe_slow_pace(summary: GuaranteeSummary) -> str:
 def _remark(summary: GuaranteeSummary) -> str:
     """Returns the sentences about what the run could not have noticed."""
     clocks = f"Faults {WALL_CLOCK_ONLY}." if "wall_clock_faults" in summary.result.stats else ""
-    why = ownership.why_unchecked(summary.result.stats)
+    why = ownership.why_unchecked(summary.result)
     owners = f"Only overlaps were checked, because {why}." if why and summary.valid is not False else ""
     return " ".join(filter(None, (_describe_slow_pace(summary), clocks, owners)))
 

@@ -23,7 +23,7 @@ from onethrone.checker.facts.intervals import NEVER, Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.interface import Requirement, ViolationType, by_number
-from onethrone.checker.model.results import Reason, ViolationRecord, format_duration, seconds
+from onethrone.checker.model.results import Reason, Result, ViolationRecord, format_duration, seconds
 from onethrone.checker.model.wording import Phrases
 from onethrone.checker.text.plural import plural
 from onethrone.checker.violations.findings import Findings
@@ -75,27 +75,30 @@ def stats(table: Table) -> dict[str, float]:
         return {}
     keys = lock_keys(table)
     if not keys.is_confirmed:
-        return {"lock_keys": len(keys.with_owner)}
-    return {"lock_keys": len(keys.with_owner), "lock_grants": len(seen_tenures(table)[keys.with_owner[0]])}
+        return {"lock_keys": len(keys.likely)}
+    return {"lock_keys": len(keys.likely), "lock_grants": len(seen_tenures(table)[keys.likely[0]])}
 
 
-def why_unchecked(result_stats: Mapping[str, float]) -> str | None:
+def why_unchecked(result: Result) -> str | None:
     """Returns a clause that says why the work was not compared with the lock's owners, or None if there is no need."""
-    if "lock_keys" not in result_stats or "lock_grants" in result_stats:
+    if "lock_keys" not in result.stats or "lock_grants" in result.stats:
         return None
-    if result_stats["lock_keys"]:
+    if any(finding.code == WORK_WITHOUT_LOCK.code for finding in result.findings):
+        return None
+    if result.stats["lock_keys"]:
         return "no key of the lock service changed hands together with the work"
     return "no key of the lock service showed who held the lock"
 
 
 def shows_every_turn(table: Table) -> bool:
-    """Returns True if the history has each owner of a confirmed lock, so that the candidates need not announce them."""
+    """Returns True if all work was done in a tenure of its own candidate, so that the turns need no announcement."""
     keys = lock_keys(table)
-    if not keys.is_confirmed or keys.without_owner:
+    if not keys.is_confirmed or keys.doubtful:
         return False
     ops, reports = table.ops("locks"), table.ops("act")
-    is_sampled = all(op.value.is_sampled for op in ops[1:])
-    return not is_sampled and min(reports[-1].time, table.shutdown_at) <= ops[-1].time + QUIET_MAX_NS
+    if all(op.value.is_sampled for op in ops) or min(reports[-1].time, table.shutdown_at) > ops[-1].time + QUIET_MAX_NS:
+        return False
+    return not any(unowned_work(table, keys.likely[0], table.shutdown_at, knows_each_end=True))
 
 
 def is_by_owner(table: Table, work_report: Op) -> bool:
@@ -103,7 +106,7 @@ def is_by_owner(table: Table, work_report: Op) -> bool:
     keys = lock_keys(table)
     if not keys.is_confirmed:
         return False
-    tenure = _tenure_at(table, keys.with_owner[0], work_report.time)
+    tenure = _tenure_at(table, keys.likely[0], work_report.time)
     return tenure is not None and workers(table, tenure) == [work_report.process]
 
 
@@ -132,17 +135,17 @@ def quote_key(key: str) -> str:
 def _unexplained_work(table: Table) -> Iterator[UnownedWork]:
     """Yields the work that the likeliest key does not explain, if no other key that may be the lock explains it."""
     keys = lock_keys(table)
-    if not keys.with_owner:
+    if not keys.likely:
         return
-    likeliest, *others = keys.with_owner
-    by_others = [_unowned_times(table, key, shows_owner=key in others) for key in (*others, *keys.without_owner)]
+    likeliest, *others = keys.likely
+    by_others = [_unowned_times(table, key, shows_owner=key in others) for key in (*others, *keys.doubtful)]
     for work in unowned_work(table, likeliest):
         span = (work.first.since, work.last.until)
         if not all(times[work.host].touches(*span) for times in by_others):
             continue
         # Between two samples, a key may have gone to a rival and come back under the same name.
         is_sampled = work.owner not in (None, work.host) and sampled(table).touches(work.last.since, work.last.until)
-        needs_announcement = is_sampled or len(keys.with_owner) > 1
+        needs_announcement = is_sampled or len(keys.likely) > 1
         if (keys.is_confirmed and not is_sampled) or _is_inside_rival(table, work, needs_announcement):
             yield work
 
@@ -214,15 +217,17 @@ def _describe_work(
 def _expiries_under_holders(table: Table) -> Iterator[tuple[Tenure, str, Work]]:
     """Yields each tenure of the confirmed lock that expired while its holder worked, with the holder's last work."""
     keys = lock_keys(table)
-    if not keys.is_confirmed or not _is_ever_renewed(table, keys.with_owner[0]):
+    if not keys.is_confirmed or not _is_ever_renewed(table, keys.likely[0]):
         return
-    likeliest, *others = [*keys.with_owner, *keys.without_owner]
+    likeliest, *others = [*keys.likely, *keys.doubtful]
     unit_ns = min(usual_pace_ns(table), lease_of(table).pace_ns) + JITTER_NS
     for tenure in seen_tenures(table)[likeliest]:
         if not tenure.has_expired or len(hosts := workers(table, tenure)) != 1:
             continue
+        if RENEWED * (tenure.until - tenure.since) < lease_of(table).duration_ns:  # too brief to be this lease
+            continue
         host = hosts[0]
-        last = last_work(table, host, tenure.until - 3 * unit_ns, tenure.until + LINE_DELAY_NS)
+        last = last_work(table, host, tenure.until - 3 * unit_ns, tenure.until)
         if last is None or last.until + unit_ns < tenure.until:
             continue
         helpless = table.when("isolated", "paused", "down", of=frozenset([host, *table.run.voters])).may

@@ -63,10 +63,13 @@ class UnownedWork(NamedTuple):
     """The candidate that evidently owned `during`."""
 
 
-def unowned_work(table: Table, key: str, until: int = FOREVER, *, shows_owner: bool = True) -> Iterator[UnownedWork]:
+def unowned_work(
+    table: Table, key: str, until: int = FOREVER, *, shows_owner: bool = True, knows_each_end: bool = False
+) -> Iterator[UnownedWork]:
     """Yields the work before `until` that a key does not explain, tenure by tenure.
 
-    Unless the key `shows_owner`, each of its tenures may belong to several candidates.
+    Unless the key `shows_owner`, each of its tenures may belong to several candidates. With `knows_each_end`, an
+    owner is not given its lease after the end of a tenure, so the work that is yielded proves nothing.
     """
     hosts, tenures = candidates_of(table.run), all_tenures(table, key)
     rights = {host: _right(table, tenures[0], host) for host in hosts}
@@ -76,6 +79,8 @@ def unowned_work(table: Table, key: str, until: int = FOREVER, *, shows_owner: b
             return
         end = min(following.since, until)
         granted = {host: _right(table, tenure, host) for host in hosts}
+        if knows_each_end:
+            granted = dict.fromkeys(hosts, Right(tenure.until + LINE_DELAY_NS, tenure))
         claims = {}
         if shows_owner and tenure.owner is not None:
             claims = _claims(table, rights, granted, end)

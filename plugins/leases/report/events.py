@@ -4,7 +4,9 @@
     19.225 s  n3 starts working as leader with fencing token 8.
     24.310 s  n2 resumes work as leader with its old fencing token 7.
 
-Onethrone sees the work of a candidate, but never the lease itself. So no event says who holds the lease.
+The lock service does not say which candidate holds a lock. So its answers only appear where a finding cites them:
+
+    50.000 s  The lock "leader" is free.
 """
 
 from __future__ import annotations
@@ -19,8 +21,12 @@ from onethrone.harness.report.events.evidence import RunEvidence
 from onethrone.harness.report.events.interface import EventSource, RunEvent
 from onethrone.harness.report.formatting import as_dict, duration
 from onethrone.harness.results.timeline.timeline import Timeline
+from onethrone.plugins.leases.checker.ownership import quote_key
 from onethrone.plugins.leases.timeline import LeaseLeadership
 from onethrone.plugins.leases.tracker import leaderships_in
+
+KEYS_SHOWN_MAX = 3
+"""Maximum number of keys that the event for one `locks` op names."""
 
 
 def events(evidence: RunEvidence, timeline: Timeline) -> Iterator[RunEvent]:
@@ -88,10 +94,22 @@ def _clause(op: Op, timeline: Timeline) -> str:
     return f"{op.process} {_PREDICATES[op.f]}{_with_token(as_dict(op.value).get('token'))}"
 
 
+def _lock_clause(op: Op, timeline: Timeline) -> str:
+    """Describes what a `locks` op says about the first few keys that changed."""
+    value = as_dict(op.value)
+    clauses = []
+    for key, owner in list(as_dict(value.get("changes")).items())[:KEYS_SHOWN_MAX]:
+        change = "is free" if owner is None else "has a new owner"
+        if key in value.get("expired", ()):
+            change = "expires" if owner is None else "expires, and has a new owner"
+        clauses.append(f"the lock {quote_key(key)} {change}")
+    return "; ".join(clauses) or "no lock has changed"
+
+
 _PREDICATES = {
     "act": "works as leader",
     "lead": "announces that it is the leader",
     "want": "starts competing for the lease",
 }
 
-SOURCE = EventSource(events, clauses=dict.fromkeys(_PREDICATES, _clause), rank=60)
+SOURCE = EventSource(events, clauses=dict.fromkeys(_PREDICATES, _clause) | {"locks": _lock_clause}, rank=60)

@@ -11,6 +11,7 @@ from onethrone.harness.report.wording import ReleaseOption, TerminalRow, Verdict
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.leases.checker.exits import CANDIDATE_CRASH
 from onethrone.plugins.leases.checker.mutual_exclusion import WALL_CLOCK_ONLY
+from onethrone.plugins.leases.checker.ownership import why_unchecked
 from onethrone.plugins.leases.checker.run_part import libraries_of
 
 _LONG_FAULT = "Run the test for longer, or use a shorter lease."
@@ -75,8 +76,16 @@ def wording(verdict: Verdict) -> VerdictWording:
         explanations=_EXPLANATIONS,
         rows=[*_exit_rows(verdict), *_clock_rows(verdict)],
         tested=list(_store_failovers(verdict)),
+        untested=list(_untested_owners(verdict)),
         release_option=_release_option,
     )
+
+
+def _untested_owners(verdict: Verdict) -> Iterator[tuple[int, str]]:
+    """Yields a phrase for the row "Not tested" if the lock service was asked, but its lock was not identified."""
+    for result in verdict.results:
+        if why := why_unchecked(result):
+            yield 25, f"work without the lock ({why})"
 
 
 def _clock_rows(verdict: Verdict) -> Iterator[TerminalRow]:

@@ -6,7 +6,10 @@ import pytest
 
 from onethrone.checker.live.certain_failures import certain_failures
 from onethrone.checker.loading import load_record, tabulate
+from onethrone.harness.report.next_steps import known_finding
+from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.plugins.leases.checker import mutual_exclusion, ownership
+from onethrone.plugins.leases.report.verdict_wording import wording
 from tests.checker.lock_builder import LockHistoryBuilder
 
 WITHOUT_LOCK, NOT_RENEWED = "work-without-lock", "lock-not-renewed"
@@ -164,6 +167,7 @@ def waiter_works(*, lead=True, **terms):
 @pytest.mark.parametrize("is_sampled", [False, True])
 def test_a_waiter_that_works_once_fails_even_without_a_failover(is_sampled):
     assert outcome(waiter_works(is_sampled=is_sampled)) == [(WITHOUT_LOCK, "n3")]
+    assert ownership.why_unchecked(check(waiter_works(is_sampled=is_sampled))) is None
 
 
 def test_an_unconfirmed_key_needs_an_announced_rival_unless_it_is_exact_and_the_only_one():
@@ -239,7 +243,7 @@ def test_a_key_that_does_not_explain_the_work_before_the_first_fault_is_not_the_
     builder.change(5, "leader", None, by="n4")
     result = check(builder)
     assert (result.valid, result.stats["lock_keys"]) == (True, 0)
-    assert ownership.why_unchecked(result.stats)
+    assert ownership.why_unchecked(result)
 
 
 def test_a_constant_value_shows_no_owner():
@@ -258,10 +262,16 @@ def test_a_value_that_changes_under_its_holder_shows_no_owner():
     assert outcome(builder) == []
 
 
-@pytest.mark.parametrize("is_sampled", [False, True])
-def test_the_heartbeat_of_a_restarted_candidate_is_not_confirmed_by_a_rivals_takeover(is_sampled):
-    builder = LockHistoryBuilder(is_sampled=is_sampled)
+def test_the_only_key_is_confirmed_even_right_after_a_restart():
+    builder = one_more_line("released", 51)
+    builder.kill("n4", 26, 28)
+    assert outcome(builder) == [(WITHOUT_LOCK, "n2")]
+
+
+def test_the_heartbeat_of_a_restarted_candidate_is_not_confirmed_by_a_rivals_takeover():
+    builder = LockHistoryBuilder()
     builder.holds("n2", 0.9, 20, key="heartbeat")
+    builder.holds("n3", 2, key="heartbeat of n3")
     builder.works("n2", 1, 19.8, lead=True)
     builder.kill("n2", 20, 21)
     builder.holds("n2", 21.5, key="heartbeat")
@@ -274,18 +284,65 @@ def test_the_heartbeat_of_a_restarted_candidate_is_not_confirmed_by_a_rivals_tak
 def test_the_summary_says_when_only_overlaps_were_checked(tmp_path):
     unconfirmed = LockHistoryBuilder()
     unconfirmed.leads("n2", 1, 99)
-    assert "Only overlaps" in unconfirmed.finish(100).check(tmp_path).summary
+    verdict = unconfirmed.finish(100).check(tmp_path)
+    assert "Only overlaps" in verdict.summary
+    assert "work without the lock" in wording(verdict).untested[0][1]
     assert "Only overlaps" not in ends("released", 49).finish(100).check(tmp_path).summary
+
+
+def quick_turns(how="released", **terms):
+    builder = LockHistoryBuilder(**terms)
+    for turn in range(20):
+        host, begin = f"n{2 + turn % 2}", 1 + turn * 0.7
+        builder.holds(host, begin, begin + 0.4, how)
+        builder.works(host, begin + 0.1, begin + 0.3)
+    return builder
 
 
 @pytest.mark.parametrize(("is_sampled", "expected"), [(False, []), (True, ["turns-unclear"])])
 def test_exact_owners_settle_whether_candidates_take_turns(is_sampled, expected):
-    builder = LockHistoryBuilder(is_sampled=is_sampled)
-    for turn in range(20):
-        host, begin = f"n{2 + turn % 2}", 1 + turn * 0.7
-        builder.holds(host, begin, begin + 0.4)
-        builder.works(host, begin + 0.1, begin + 0.3)
-    assert outcome(builder, 16) == expected
+    assert outcome(quick_turns(is_sampled=is_sampled), 16) == expected
+
+
+def test_turns_stay_unclear_if_only_a_lease_explains_some_work():
+    builder = quick_turns("lost")
+    builder.holds("n2", 15, 17)
+    builder.works("n2", 15.1, 16.9)
+    builder.report_work("n3", 16, 1.4)
+    assert outcome(builder, 18) == ["turns-unclear"]
+
+
+# ---- known bugs ----
+
+
+def known_bug(builder, tmp_path, at):
+    verdict = builder.finish(at).check(tmp_path)
+    assert [one.code for one in verdict.violations] == [WITHOUT_LOCK]
+    known = known_finding(verdict, Timeline.of(builder.ops))
+    return known and known.title
+
+
+@pytest.mark.parametrize(("last_work", "is_known"), [(55, False), (62, True)])
+def test_the_bug_of_kazoo_is_recognized_without_a_rival(tmp_path, last_work, is_known):
+    builder = ends("lost", last_work, store="zookeeper", run={"libraries": {"kazoo": "2.11.0"}})
+    builder.isolate("n2", 40, 61)
+    assert ("kazoo" in str(known_bug(builder, tmp_path, 70))) == is_known
+
+
+@pytest.mark.parametrize(("last_work", "is_known"), [(75, False), (80, True)])
+def test_the_bug_of_tooz_is_recognized_without_a_rival(tmp_path, last_work, is_known):
+    builder = ends("lost", 40, store="etcd", run={"libraries": {"tooz": "9.2.0"}})
+    builder.pause("n2", 40.1, 55)
+    builder.works("n2", 55.1, last_work)
+    assert ("tooz" in str(known_bug(builder, tmp_path, 80))) == is_known
+
+
+@pytest.mark.parametrize(("isolated", "is_known"), [("n3", True), ("n4", False)])
+def test_the_bug_of_etcd_is_recognized_without_a_token(tmp_path, isolated, is_known):
+    builder = ends("released", 49.8, store="etcd", run={"libraries": {"etcdctl": ""}})
+    builder.isolate(isolated, 32, 45)
+    builder.works("n3", 50.5, 60, lead=True)
+    assert ("waiter" in str(known_bug(builder, tmp_path, 60))) == is_known
 
 
 # ---- locks that expire under their holder ----
@@ -316,6 +373,19 @@ def test_a_program_that_never_renews_lets_its_locks_expire_by_design():
     builder = LockHistoryBuilder()
     for host, begin in (("n2", 1), ("n3", 12), ("n2", 23)):
         builder.leads(host, begin, begin + 10, how="expired")
+    assert outcome(builder) == []
+
+
+def test_a_candidate_that_wins_right_after_its_old_lock_expired_was_not_working_then():
+    builder = ends("expired", 40)
+    builder.restart("n2", 41)
+    builder.leads("n2", 50.01, 60)
+    assert outcome(builder) == []
+
+
+def test_a_key_that_expires_long_before_a_lease_is_over_needs_no_renewal():
+    builder = confirmed()
+    builder.leads("n2", 30, 35, how="expired")
     assert outcome(builder) == []
 
 
