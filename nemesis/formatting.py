@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+REQUEST_EVENT = "request "
+"""The event with which a client sends a request is named by this, followed by the type of the request."""
+
 
 def join_names(names: list[str]) -> str:
     """Joins names as in "n1, n2 and n3". Returns "nobody" for an empty list."""
@@ -47,7 +50,10 @@ def describe_trigger(trigger: Mapping[str, Any], hosts: list[str], late_ms: obje
     """Describes the event that triggered a fault on `hosts`, as in 'when it reports "elected" (2.1 ms later)'."""
     subject = "it" if hosts == [trigger.get("server")] else trigger.get("server")
     late = f" ({late_ms:.1f} ms later)" if isinstance(late_ms, int | float) and late_ms else ""
-    return f'when {subject} reports "{trigger.get("event")}"{late}'
+    event = str(trigger.get("event"))
+    if event.startswith(REQUEST_EVENT):
+        return f"when {subject} sends its {event.removeprefix(REQUEST_EVENT)} request{late}"
+    return f'when {subject} reports "{event}"{late}'
 
 
 def describe_links(grudge: Mapping[str, Any]) -> str:

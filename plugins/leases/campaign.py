@@ -15,7 +15,7 @@ from onethrone.harness.plan.schema import (
     system_of,
 )
 from onethrone.nemesis.faults import default_fault_types
-from onethrone.plugins.leases.nemesis.lease_roles import CAMPAIGN_FAULTS, usual_candidate_faults
+from onethrone.plugins.leases.nemesis.lease_roles import usual_candidate_faults
 from onethrone.plugins.leases.systems.parts import lease_profile
 from onethrone.plugins.system_files.campaign import SystemFileCampaigns
 
@@ -45,7 +45,6 @@ class LeaseCampaigns(SystemFileCampaigns):
             # So a short lease hides many overlaps.
             needs_normal_timeouts=True,
             opt_in_faults=dict.fromkeys(not_for_candidates, why),
-            added_faults=CAMPAIGN_FAULTS,
         )
 
     def forecast(self, run: Plan) -> LeaseForecast | None:

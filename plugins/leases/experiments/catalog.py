@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 import msgspec
 
 from onethrone.harness.plan import written_schedule
+from onethrone.nemesis.formatting import REQUEST_EVENT
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER
 from onethrone.plugins.leases.experiments.experiment import SeenRequest
 from onethrone.plugins.leases.nemesis.break_requests import (
     DELAY_REPLY,
     ERROR,
-    EVENT_PREFIX,
     LOSE_REPLY,
     LOSE_REQUEST,
     BreakRequests,
@@ -230,7 +230,7 @@ class Catalog:
                 for at in (target, later)
             )
             begins_s = target.situation.begins_s + target.after_s + rng.uniform(0, fault.leases * self._lease_s)
-            when = {"event": EVENT_PREFIX + later.request.name, "within_s": min(2 * self._lease_s, WITHIN_MAX_S)}
+            when = {"event": REQUEST_EVENT + later.request.name, "within_s": min(2 * self._lease_s, WITHIN_MAX_S)}
             # Without a `server`, it hits whichever candidate sends the request first, which may be a rival.
             when |= {"server": rng.choice([", ".join(target.situation.hosts), "candidates"])}
             table = self._table(second, begins_s) | {"id": "second", "targets": REPORTER, "when": when}
@@ -241,7 +241,7 @@ class Catalog:
         situation = target.situation
         within_s = min(1.25 * target.after_s + max(self._lease_s / 2, SLACK_S), WITHIN_MAX_S)
         when = {
-            "event": EVENT_PREFIX + target.request.name,
+            "event": REQUEST_EVENT + target.request.name,
             "server": ", ".join(situation.hosts),
             "nth": target.nth,
             "within_s": round(within_s, 3),

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 
 from onethrone.harness.hosts.injector_client import InjectorAnswer
 from onethrone.nemesis.fault_types.interface import Request, When
+from onethrone.nemesis.formatting import REQUEST_EVENT
 from onethrone.plugins.leases.experiments.candidate_faults import CandidateFaults, RequestTrigger
-from onethrone.plugins.leases.nemesis.break_requests import EVENT_PREFIX
 
 CANCEL_POLL_S = 0.25
 """Seconds between two checks of whether the driver still wants a trigger."""
@@ -64,7 +64,7 @@ class NemesisLink:
         self, requests: Mapping[str, Request], when: When, cancelled: threading.Event
     ) -> dict[str, InjectorAnswer]:
         fired: asyncio.Future[tuple[str, int]] = self._loop.create_future()
-        request_name = when.event.removeprefix(EVENT_PREFIX)
+        request_name = when.event.removeprefix(REQUEST_EVENT)
 
         def fire(host: str) -> None:
             if not fired.done():

@@ -8,12 +8,10 @@ from typing import Any, ClassVar
 
 from onethrone.nemesis.fault_types.backends import Backend
 from onethrone.nemesis.fault_types.interface import Effects, FaultTemplate, OnServers, Param, Params, Request, by_sender
-from onethrone.nemesis.formatting import count, join_names
+from onethrone.nemesis.formatting import REQUEST_EVENT, count, join_names
 from onethrone.plugins.leases.nemesis.view import WORKING
 
 LOSE_REQUEST, LOSE_REPLY, DELAY_REPLY, ERROR = "lose-request", "lose-reply", "delay-reply", "error"
-EVENT_PREFIX = "request "
-"""The event of a request is this, followed by the request's type."""
 
 PROXY = Backend("request-proxy", off_platform="only a schedule, or the experiments of a campaign, can inject it")
 
@@ -65,7 +63,7 @@ class BreakRequests(OnServers):
         if not begins:
             return f"the requests of {names} are answered normally again"
         event = (value.get("trigger") or {}).get("event", "")
-        trigger = event.removeprefix(EVENT_PREFIX)
+        trigger = event.removeprefix(REQUEST_EVENT)
         if value.get("count") == 1:
             request = f"{names}'s {trigger} request" if trigger else f"the next request of {names}"
             return _ONE_REQUEST[how].format(request=request)

@@ -39,7 +39,7 @@ LONG_LEASES = 3.0
 """The length of a long random fault in a lease test, in leases."""
 LEASE_EVENT_MAX_S = 20.0
 """The longest that a random fault in a lease test waits for an event."""
-LEASES_MIN, LEASES_DEFAULT, LEASE_EXTRA_S = 8, 38, 55.0
+LEASES_MIN, LEASES_DEFAULT, LEASE_EXTRA_S = 8, 45, 60.0
 """The shortest and the default time limit of a lease test, in leases; and the default's extra seconds for restarts."""
 STORE_LEADER_LEASES, STORE_LEADER_EXTRA_S = 9, 30.0
 """The extra default time for faults of the lock service's leader: in leases, plus seconds for its elections."""

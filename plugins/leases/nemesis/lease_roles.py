@@ -37,8 +37,6 @@ DNS_PAIRINGS = (
 STORES_WITH_MINORITY = 3
 """The smallest lock service that survives the loss of a server, or of that server's data."""
 CLOCK, LOSE_REPLIES = "clock", "lose-replies"
-CAMPAIGN_FAULTS = (CLOCK, LOSE_REPLIES)
-"""The fault types that only a campaign uses on candidates by default."""
 CANDIDATE_TEMPLATES = (
     *(FaultTemplate(CLOCK, target, variant=step) for target in (WORKING, WAITING) for step in (JUMP, BACK)),
     FaultTemplate(LOSE_REPLIES, WORKING),
@@ -58,9 +56,9 @@ def usual_candidate_faults(plugins: Collection[str] = (), in_campaign: bool = Fa
     """Returns the default fault types for candidates, which have no data directory."""
     # Whether a clock fault works on a candidate is not known until the candidate is running. A single run has no time
     # for faults that may be skipped.
-    usual = set(usual_store_faults(plugins)) - {CLOCK, "disk-slow"}
+    usual = {*usual_store_faults(plugins), LOSE_REPLIES} - {CLOCK, "disk-slow"}
     if in_campaign:
-        usual.update(CAMPAIGN_FAULTS)
+        usual.add(CLOCK)
     return [name for name in fault_types_of(plugins) if name in usual]
 
 

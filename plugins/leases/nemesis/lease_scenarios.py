@@ -279,7 +279,14 @@ def _fault_of(script: ScenarioScript, step: _Step) -> FaultSpec | None:
 # ---- the scenarios in a schedule -------------------------------------------------------------------------------------
 
 LEASE_SCENARIOS = scenarios_in(globals())
-_OF_CANDIDATES = (isolated_holder, brief_refusal, refused_holder, paused_holder, partitioned_waiters)
+_OF_CANDIDATES = (
+    isolated_holder,
+    brief_refusal,
+    refused_holder,
+    paused_holder,
+    partitioned_waiters,
+    waiters_lose_replies,
+)
 _STORE_OUTAGES = (store_down, store_paused)
 _STORE_FAILOVERS = (store_leader_down, store_leader_paused, holder_beside_primary)
 BASIC = (*_OF_CANDIDATES, *_STORE_OUTAGES, *_STORE_FAILOVERS, slow_replies)
@@ -295,7 +302,7 @@ def passes(rng: random.Random, possible: Sequence[Scenario], roles: LeaseRoles) 
     if not roles.expires:
         opening += (partitioned_waiters,)
     shuffled = [each for each in BASIC if each not in (*opening, slow_replies)]
-    closing = (slow_replies, holder_clock_back, waiters_lose_replies, scenarios.dns_fault, scenarios.damaged_data)
+    closing = (slow_replies, holder_clock_back, scenarios.dns_fault, scenarios.damaged_data)
 
     def one_pass(*extra: Scenario) -> list[Scenario]:
         in_order = (*opening, *rng.sample(shuffled, len(shuffled)), *closing, *extra)

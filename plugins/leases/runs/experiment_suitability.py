@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.nemesis.fault_types.interface import FaultSpec
+from onethrone.nemesis.formatting import REQUEST_EVENT
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, ClusterView, hosts_of
-from onethrone.plugins.leases.nemesis.break_requests import EVENT_PREFIX, BreakRequests
+from onethrone.plugins.leases.nemesis.break_requests import BreakRequests
 from onethrone.plugins.leases.systems.system import LeaseSystem
 from onethrone.plugins.system_files import images
 
@@ -48,7 +49,7 @@ def is_experiment(schedule: Schedule) -> bool:
 
 
 def _awaits_request(fault: FaultSpec) -> bool:
-    return fault.when is not None and fault.when.event.startswith(EVENT_PREFIX)
+    return fault.when is not None and fault.when.event.startswith(REQUEST_EVENT)
 
 
 def fault_problem(fault: FaultSpec, roles: ClusterView) -> str | None:

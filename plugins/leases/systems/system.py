@@ -176,7 +176,7 @@ class LeaseSystem:
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             why_no_upgrade="a lease-based election cannot be mixed with another release",
             election=THROUGH_LEASE,
-            plugins=("leases",),
+            plugins=("leases", "applications"),  # the latter has the fault `lose-replies`
             parts=Parts(LeaseProfile(terms, candidates, self._traits(terms, store))),
             renewal_s=terms.duration_s / 4,
             why_fixed_members="lease tests do not support membership changes",

@@ -48,9 +48,9 @@ def test_a_default_campaign_has_these_faults_on_the_holder_and_on_a_waiter() -> 
     assert {"holder-clock-back", "waiters-lose-replies"} <= job_plan.possible_scenarios(plan, job).keys()
 
 
-@pytest.mark.parametrize("scenario", ["holder-clock-back", "waiters-lose-replies"])
-def test_a_single_run_does_not(scenario: str) -> None:
-    assert scenario_named(scenario).why_not(context(in_campaign=False))
+def test_a_single_run_loses_replies_but_steps_no_clock() -> None:
+    assert not scenario_named("waiters-lose-replies").why_not(context(in_campaign=False))
+    assert scenario_named("holder-clock-back").why_not(context(in_campaign=False))
 
 
 def test_the_clock_of_a_candidate_steps_both_ways_and_that_of_the_lock_service_never_back() -> None:
