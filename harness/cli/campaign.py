@@ -426,7 +426,8 @@ def _checked_on_hosts(
     plan = host_check.with_identities(plan, renew=options.own_hosts)
     if lacking := host_check.check(plan, log):
         first, *others = lacking.values()
-        click.echo(f"onethrone: {first}; the campaign will skip {join_with_and(list(lacking))}", err=True)
+        who = "the campaign's lab runs" if experiments.setups(plan) else "the campaign"
+        click.echo(f"onethrone: {first}; {who} will skip {join_with_and(list(lacking))}", err=True)
         for why in others:
             log(why)
         plan = plans.with_hosts(plan, unsupported_faults=(*plan.hosts.unsupported_faults, *lacking))

@@ -6,7 +6,9 @@ from collections.abc import Sequence
 
 from onethrone.checker.text.plural import plural
 from onethrone.harness.campaign.planning.extension import (
+    Experiments,
     ForecastPart,
+    NoExperiments,
     TargetTraits,
 )
 from onethrone.harness.plan.schema import (
@@ -15,9 +17,20 @@ from onethrone.harness.plan.schema import (
     system_of,
 )
 from onethrone.nemesis.faults import default_fault_types
-from onethrone.plugins.leases.nemesis.lease_roles import usual_candidate_faults
+from onethrone.nemesis.pairs import COORDINATORS, FOLLOWER, LEADER, PAIRS
+from onethrone.nemesis.sweep import Probe
+from onethrone.plugins.leases.nemesis.break_requests import BreakRequests
+from onethrone.plugins.leases.nemesis.lease_roles import LOSE_REPLIES, usual_candidate_faults
+from onethrone.plugins.leases.runs.experiment_suitability import why_impossible
 from onethrone.plugins.leases.systems.parts import lease_profile
 from onethrone.plugins.system_files.campaign import SystemFileCampaigns
+
+SEARCH = "onethrone.plugins.leases.experiments.search"
+"""The module that runs a campaign's experiments."""
+SWEPT_FAULT_TYPES = ("kill", "stop", "pause", "refuse", LOSE_REPLIES, "slow-store")
+"""The faults of lab runs that experiments also try on holders and waiters, each followed by a probe."""
+SWEPT_FAMILIES = ("crash", "pause")
+"""The families of fault pairs that experiments cover. The others mostly need a lab's network, disk or clock."""
 
 
 class LeaseForecast(ForecastPart, frozen=True):
@@ -51,3 +64,24 @@ class LeaseCampaigns(SystemFileCampaigns):
         """Returns the size of the lock service."""
         part = lease_profile(system_of(run).profile())
         return LeaseForecast(len(host_names(run)) - len(part.candidates)) if part else None
+
+    def experiments(self, run: Plan) -> Experiments | NoExperiments | None:
+        """Returns the lock experiments, unless they do not suit the system, or the user has excluded their faults."""
+        if lease_profile(system_of(run).profile()) is None:
+            return None
+        if why := why_impossible(run):
+            return NoExperiments(why)
+        if run.nemesis.never or run.nemesis.max_down is not None:
+            return NoExperiments("they disturb every candidate, which --never and --max-down rule out")
+        if run.nemesis.faults and BreakRequests.name not in run.nemesis.faults:
+            return NoExperiments(f"its fault sets do not include {BreakRequests.name}")
+        return Experiments(SEARCH, (BreakRequests.name, *SWEPT_FAULT_TYPES), _covered_by_experiments())
+
+
+def _covered_by_experiments() -> frozenset[str]:
+    """Returns the names of the probes and fault pairs that a lab would only repeat after the experiments."""
+    names = {Probe(fault_type, "", role).name for fault_type in SWEPT_FAULT_TYPES for role in (LEADER, FOLLOWER)}
+    for name, pair in PAIRS.items():
+        if all(aim.family in SWEPT_FAMILIES and aim.role != COORDINATORS for aim in (pair.first, pair.second)):
+            names.add(name)
+    return frozenset(names)

@@ -31,7 +31,6 @@ from onethrone.harness.campaign.planning import plan as plans
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types, fault_types_of, standalone_plugins
-from onethrone.nemesis.sweep import probe_named
 
 ALL = "All systems"
 TOO_SHORT = "the campaign is too short for runs of that length"
@@ -147,10 +146,11 @@ def _untested_items(
         yield from _untested_setups(plan, target, rows, totals)
     else:
         yield "everything", "", "no run completed"
-    yield from (("fault", name, why) for name, why in untestable.faults.items())
+    swept = _swept_by_experiments(target, totals)
+    yield from (("fault", name, why) for name, why in untestable.faults.items() if name not in swept)
     fault_sets = [plan.fault_sets[name] or default_fault_types() for name in plans.fault_sets_of(plan, target)]
     planned = totals.fault_types.get(target.name) or set().union(*fault_sets)
-    explained = untestable.faults.keys() | _swept_by_experiments(target, totals)
+    explained = {*untestable.faults, *swept}
     yield from (item for item in _untested_faults(planned, covered) if has_runs and item[1] not in explained)
     yield from _untested_scenarios(planned, covered)
     yield from (("guarantee", name, why) for name, why in untestable.declarable.items())
@@ -158,13 +158,12 @@ def _untested_items(
     yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested_guarantees(rows, verdict))
 
 
-def _swept_by_experiments(target: Target, totals: Totals) -> set[str]:
-    """Returns the fault types of the probes that the target's experiments replace, once their sweep is complete."""
-    counts = totals.experiments.get(target.original)
-    if counts is None or not counts.is_sweep_complete or counts.untested > counts.tested:
-        return set()
-    probes = filter(None, map(probe_named, totals.left_to_experiments(target.original)))
-    return {probe.fault_type for probe in probes}
+def _swept_by_experiments(target: Target, totals: Totals) -> tuple[str, ...]:
+    """Returns the fault types that the target's experiments have tested, once their first sweep is complete."""
+    setup, counts = totals.experiment_setups.get(target.original), totals.experiments.get(target.original)
+    if setup is None or counts is None or not counts.is_sweep_complete or counts.untested > counts.tested:
+        return ()
+    return setup.fault_types
 
 
 def _why_only_shortened(target: Target, totals: Totals) -> str:

@@ -61,8 +61,8 @@ class ExperimentCounts(msgspec.Struct, frozen=True, omit_defaults=True):
     def progress(self) -> str:
         """A short line such as "120 experiments; the first sweep is at 120 of 230, about 2 min more"."""
         number = plural(self.tested, "experiment")
-        if self.failed:
-            number += f" ({self.failed:,} failed)"
+        if found := [f"{self.verdicts[word]:,} {word}" for word in ("failed", "unconfirmed") if word in self.verdicts]:
+            number += f" ({', '.join(found)})"
         if self.why_impossible:
             return f"{number}; only lab runs are possible: {self.why_impossible}"
         if self.sweep_size is None:

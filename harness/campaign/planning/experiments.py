@@ -25,6 +25,8 @@ class ExperimentSetup(msgspec.Struct, frozen=True):
     """The settings that all of them share. Its id is empty."""
     replaces: list[str]
     """The probes and fault pairs that lab runs leave to the experiments."""
+    fault_types: tuple[str, ...] = ()
+    """The fault types that the experiments test."""
 
 
 def setups(plan: CampaignPlan) -> dict[str, ExperimentSetup]:
@@ -71,6 +73,8 @@ def _offer(plan: CampaignPlan, target: Target) -> ExperimentSetup | NoExperiment
     refusal = None
     for fault_set in plans.fault_sets_of(plan, target):
         run = plans.run_plan(plan, plans.hosts_of(plan, ensemble, servers), target, fault_set, plan.seed, target.name)
+        if chosen := plan.fault_sets[fault_set]:  # with those that only an experiment can inject
+            run = run.with_key("nemesis.faults", chosen)
         offer = next(filter(None, (planning.experiments(run) for planning in planning_of(plugins_of(run)))), None)
         if offer is None:
             return None
@@ -82,5 +86,5 @@ def _offer(plan: CampaignPlan, target: Target) -> ExperimentSetup | NoExperiment
             refusal = offer
             continue
         job = Job("", "hosts", ensemble, target.name, servers, fault_set, plan.seed, target.system_name)
-        return ExperimentSetup(offer.module, job, sorted(offer.replaces))
+        return ExperimentSetup(offer.module, job, sorted(offer.replaces), offer.fault_types)
     return refusal

@@ -58,10 +58,12 @@ class Experiments:
 
     Attributes:
         module: The module that runs them. A child process calls its `main` with a list that holds their folder.
+        fault_types: The fault types that they inject or stand in for. Labs need not support them.
         replaces: The names of the probes and fault pairs that they cover, which the target's lab runs then leave out.
     """
 
     module: str
+    fault_types: tuple[str, ...] = ()
     replaces: frozenset[str] = frozenset()
 
 

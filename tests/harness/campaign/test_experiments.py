@@ -47,7 +47,7 @@ REPLACED = frozenset({"kill-leader-probe", "crash-leader-then-crash-same"})
 
 class ToyPlanning(CampaignPlanning):
     def experiments(self, run: Plan) -> Experiments:
-        return Experiments("tests.toys.scripted_experiments", REPLACED)
+        return Experiments("tests.toys.scripted_experiments", ("kill",), REPLACED)
 
 
 class EndlessRun:
