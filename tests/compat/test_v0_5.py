@@ -193,7 +193,7 @@ def test_old_start_timeout_is_kept_unless_it_was_the_default(time: dict[str, flo
 
 
 def test_old_codes_in_a_saved_policy_select_the_same_findings(tmp_path: Path) -> None:
-    policy = {"fail_on": ["application-write-lost-by-cluster", "lost-append"]}
+    policy = {"fail_on": ["application-write-lost-by-cluster", "lost-append", "simultaneous-win"]}
     run = {
         "index": 0,
         "time": 0,

@@ -28,6 +28,7 @@ EXAMPLES = {
     "gray-outage": f"{RARE}/the-explanation-of-a-simulated-gray-outage-names-its-fault.jsonl.gz",
     "ineligible-promoted": "histories/bad-ineligible-replica-promoted.jsonl",
     "leader-behind": "histories/bad-leader-behind-its-quorum.jsonl",
+    "lock-not-renewed": "checker/recorded/lock-not-renewed.jsonl.gz",
     "lost-write": "histories/bad-acknowledged-value-lost.jsonl",
     "no-evidence": "histories/bad-evidence-never-shown.jsonl",
     "no-leader": "histories/bad-majority-without-a-leader.jsonl",
@@ -46,6 +47,7 @@ EXAMPLES = {
     "unprovoked-failover": f"{RARE}/leader-falls-every-ten-seconds-and-nine-are-leaderless.jsonl.gz",
     "vote-forgotten": "histories/bad-vote-vanished-within-its-epoch.jsonl",
     "vote-not-stored": "findings/recorded/nats-votes.jsonl.gz",
+    "work-without-lock": "checker/recorded/work-after-release.jsonl.gz",
     "worked-after-expiry": f"{RARE}/each-explanation-names-its-cause.jsonl.gz",
     "writes-rejected": f"{RARE}/one-write-in-fifty-succeeds-after-the-failover.jsonl.gz",
 }

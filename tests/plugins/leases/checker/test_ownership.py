@@ -214,6 +214,41 @@ def test_a_late_line_stays_inconclusive_if_its_candidate_may_not_have_known():
     assert outcome(builder) == ["late-work-report"]
 
 
+def test_a_line_that_a_late_wakeup_may_explain_does_not_take_the_tenure_from_its_owner():
+    builder = ends("released", 49)
+    builder.report_work("n2", 50.15, 1.15)
+    builder.starve("n2", 50, 50.2, late_s=0.15)
+    builder.leads("n3", 50.01, 90)
+    assert outcome(builder) == ["starved"]
+
+
+def test_a_sampled_key_may_have_left_an_unannounced_rival_for_a_moment():
+    def one_turn_of_n3(**terms):
+        builder = confirmed(**terms)
+        builder.holds("n2", 29.9)
+        builder.works("n2", 30, 99)
+        builder.report_work("n3", 60, 48)
+        return builder
+
+    assert outcome(one_turn_of_n3()) == [(WITHOUT_LOCK, "n3")]
+    assert outcome(one_turn_of_n3(is_sampled=True)) == ["late-work-report"]
+
+
+def test_a_single_line_after_a_rivals_turn_is_settled_by_a_tenure_of_its_own():
+    builder = confirmed()
+    builder.leads("n2", 30, 50)
+    builder.holds("n3", 55, 56)
+    builder.report_work("n3", 55.5, 44)
+    builder.works("n2", 60, 70)
+    builder.holds("n2", 59.9)
+    assert outcome(builder) == []
+
+
+def test_lost_ops_of_the_lock_service_make_the_finding_inconclusive():
+    streams = {f"n{sid}": {"sent": 10, "received": 10} for sid in (2, 3, 4)} | {"n1": {"sent": 10, "received": 9}}
+    assert outcome(one_more_line("released", 51), streams=streams) == ["events-missing"]
+
+
 def test_work_in_an_overlap_gets_no_second_finding():
     builder = ends("expired", 60)
     builder.leads("n3", 55, 90)
@@ -226,7 +261,18 @@ def test_work_in_an_overlap_gets_no_second_finding():
 def test_a_heartbeat_does_not_hide_the_confirmed_lock():
     builder = one_more_line("released", 51)
     builder.holds("n4", 0.5, key="heartbeat")
-    assert outcome(builder) == [(WITHOUT_LOCK, "n2")]
+    result = check(builder)
+    assert ([one.code for one in result.violations], result.stats["lock_keys"]) == ([WITHOUT_LOCK], 1)
+
+
+def test_a_key_that_changes_while_the_same_work_goes_on_is_not_confirmed():
+    builder = LockHistoryBuilder()
+    builder.holds("n2", 0.9, 40, key="cache")
+    builder.works("n2", 1, 20, lead=True)
+    builder.kill("n2", 20.1, 21)
+    builder.works("n3", 30, 99, lead=True)
+    builder.holds("n3", 41, 60, key="cache")
+    assert "lock_grants" not in check(builder).stats
 
 
 @pytest.mark.parametrize(("until", "expected"), [(52, []), (50.5, [(WITHOUT_LOCK, "n2")])])
