@@ -23,9 +23,10 @@ from typing import NamedTuple
 from onethrone.checker.facts.intervals import Intervals, sweep
 from onethrone.checker.facts.table import Table, derived
 from onethrone.plugins.leases.checker.candidates import lease_of
+from onethrone.plugins.leases.checker.leaderships import usual_pace_ns
 from onethrone.plugins.leases.checker.run_part import candidates_of
-from onethrone.plugins.leases.checker.tenures import Tenure, first_work, last_work, seen_tenures
-from onethrone.plugins.leases.checker.unowned_work import starts_promptly, unowned_work
+from onethrone.plugins.leases.checker.tenures import LockTenure, first_work, last_work, seen_tenures
+from onethrone.plugins.leases.checker.unowned_work import START_NS, starts_promptly, unowned_work
 
 
 class LockKeys(NamedTuple):
@@ -73,13 +74,13 @@ def _plausible_keys(table: Table) -> Iterator[str]:
             yield key
 
 
-def workers(table: Table, tenure: Tenure) -> list[str]:
+def workers(table: Table, tenure: LockTenure) -> list[str]:
     """Returns the candidates that seem to have worked during a tenure."""
     return [host for host in candidates_of(table.run) if first_work(table, host, tenure.since, tenure.until)]
 
 
 @derived
-def winner(table: Table, tenure: Tenure) -> str | None:
+def winner(table: Table, tenure: LockTenure) -> str | None:
     """Returns the candidate that seems to have got the key, because it started to work at once, or None."""
     hosts = [host for host in candidates_of(table.run) if starts_promptly(table, tenure, host)]
 
@@ -90,7 +91,7 @@ def winner(table: Table, tenure: Tenure) -> str | None:
     return max(hosts, key=worked_until, default=None)
 
 
-def _handovers(table: Table, key: str) -> Iterator[tuple[Tenure, Tenure]]:
+def _handovers(table: Table, key: str) -> Iterator[tuple[LockTenure, LockTenure]]:
     """Yields the consecutive tenures with a winner between which the work changed hands too."""
     won = [(tenure, host) for tenure in seen_tenures(table)[key] if (host := winner(table, tenure))]
     for (old, old_host), (new, host) in pairwise(won):
@@ -98,12 +99,13 @@ def _handovers(table: Table, key: str) -> Iterator[tuple[Tenure, Tenure]]:
             is_new_work = _has_op(table, host, "lead", new.since, new.until)
             is_new_work = is_new_work and not _has_op(table, host, "started", old.since, new.until)
         else:
-            is_new_work = first_work(table, host, old.seen_at, new.since) is None
+            idle_since = max(old.seen_at, new.since - START_NS - 3 * usual_pace_ns(table))
+            is_new_work = first_work(table, host, idle_since, new.since) is None
         if is_new_work:
             yield old, new
 
 
-def _may_be_restart(table: Table, tenure: Tenure) -> bool:
+def _may_be_restart(table: Table, tenure: LockTenure) -> bool:
     """Returns True if a tenure may be the heartbeat of a candidate that had just started, and not its winner's lock."""
     if tenure.seen_at not in _several_keys_held(table):  # the winner would have a heartbeat too
         return False

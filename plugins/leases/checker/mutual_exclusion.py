@@ -152,7 +152,7 @@ def check(table: Table) -> Result:
     reported: dict[str, list[Span]] = defaultdict(list)
     for suspect in _suspects(table):
         overlap, _, allowance = suspect
-        if turns and overlap.may_be_turns:
+        if (turns and overlap.may_be_turns) or _is_one_unowned_line(table, suspect):
             continue
         for host in overlap.hosts:
             reported[host].append((overlap.since, overlap.until))
@@ -173,6 +173,17 @@ def check(table: Table) -> Result:
     if has_only_limits and not turns:
         reasons += _uncertainties_about_late_reports(table, limits, unowned)
     return findings.result(_stats(table, limits) | ownership.stats(table), reasons, why_untested(table))
+
+
+def _is_one_unowned_line(table: Table, suspect: _Suspect) -> bool:
+    """Returns True if an unexplained overlap is a single line without the lock, which `ownership` reports instead.
+
+    Whether such a line is also an overlap only depends on how far back its window happens to reach.
+    """
+    first, *others = suspect.overlap.newer.work_reports
+    is_plain = suspect.kind is OVERLAP and not suspect.allowance.explained_by
+    is_momentary = not others and suspect.overlap.until - suspect.overlap.since == 1
+    return is_plain and is_momentary and first.index in ownership.certainly_unowned(table)
 
 
 def _stats(table: Table, limits: Sequence[ViolationRecord]) -> dict[str, float]:

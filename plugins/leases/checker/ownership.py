@@ -31,7 +31,7 @@ from onethrone.plugins.leases.checker.allowances import allowance_for
 from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 from onethrone.plugins.leases.checker.leaderships import LINE_DELAY_NS, CandidateLeadership, leaderships, usual_pace_ns
 from onethrone.plugins.leases.checker.lock_keys import lock_keys, workers
-from onethrone.plugins.leases.checker.tenures import Tenure, Work, last_work, sampled, seen_tenures
+from onethrone.plugins.leases.checker.tenures import LockTenure, WorkProof, last_work, sampled, seen_tenures
 from onethrone.plugins.leases.checker.unowned_work import UnownedWork, disturbed, is_released_by, unowned_work
 
 KEY_SHOWN_MAX = 80
@@ -51,7 +51,7 @@ def report(table: Table, findings: Findings, overlaps: Mapping[str, Intervals]) 
     """
     included: set[int] = set()
     named: set[tuple[CandidateLeadership, bool]] = set()
-    lost: set[Tenure] = set()
+    lost: set[LockTenure] = set()
     for work in _unexplained_work(table):
         leadership = _leadership_by_report(table)[work.last.report.index]
         since = max(work.lost.lasted, earliest(leadership.work_reports[0]))
@@ -67,6 +67,13 @@ def report(table: Table, findings: Findings, overlaps: Mapping[str, Intervals]) 
         if tenure not in lost and not overlaps.get(host, NEVER).touches(tenure.lasted, last.report.latest):
             _add_expiry(table, findings, tenure, host, last)
     return included
+
+
+@derived
+def certainly_unowned(table: Table) -> set[int]:
+    """Returns the index of the last work report of each period in which a candidate certainly had no lock."""
+    certain = (work for work in _unexplained_work(table) if not work.uncertainty)
+    return {work.last.report.index for work in certain if not _missing_answers(table, work.last.until)}
 
 
 def stats(table: Table) -> dict[str, float]:
@@ -110,7 +117,7 @@ def is_by_owner(table: Table, work_report: Op) -> bool:
     return tenure is not None and workers(table, tenure) == [work_report.process]
 
 
-def _tenure_at(table: Table, key: str, time: int) -> Tenure | None:
+def _tenure_at(table: Table, key: str, time: int) -> LockTenure | None:
     """Returns the latest seen tenure of a key that may include a time, or None."""
     tenures = seen_tenures(table)[key]
     position = bisect_right(tenures, time, key=attrgetter("since"))
@@ -214,7 +221,7 @@ def _describe_work(
 # ---- locks that expire under their holder ----------------------------------------------------------------------------
 
 
-def _expiries_under_holders(table: Table) -> Iterator[tuple[Tenure, str, Work]]:
+def _expiries_under_holders(table: Table) -> Iterator[tuple[LockTenure, str, WorkProof]]:
     """Yields each tenure of the confirmed lock that expired while its holder worked, with the holder's last work."""
     keys = lock_keys(table)
     if not keys.is_confirmed or not _is_ever_renewed(table, keys.likely[0]):
@@ -245,7 +252,7 @@ def _is_ever_renewed(table: Table, key: str) -> bool:
     return longest_ns > RENEWED * max(expired_ns, lease_of(table).duration_ns)
 
 
-def _add_expiry(table: Table, findings: Findings, tenure: Tenure, host: str, last: Work) -> None:
+def _add_expiry(table: Table, findings: Findings, tenure: LockTenure, host: str, last: WorkProof) -> None:
     """Adds the finding for a lock that expired under its holder."""
     assert tenure.began
     assert tenure.ended

@@ -27,7 +27,7 @@ from onethrone.plugins.leases.checker.candidates import earliest, lease_of
 
 
 @dataclass(eq=False)
-class Tenure:
+class LockTenure:
     """A period in which a key may have had one owner, in ns since the start of the run."""
 
     key: str
@@ -58,7 +58,7 @@ class Tenure:
         return unchanged_until(self.ended) if self.ended else self.until
 
 
-class Work(NamedTuple):
+class WorkProof(NamedTuple):
     """A proof that a candidate printed an ACT line between two times, in ns."""
 
     since: int
@@ -85,11 +85,11 @@ def sampled(table: Table) -> Intervals:
 
 
 @derived
-def seen_tenures(table: Table) -> dict[str, list[Tenure]]:
+def seen_tenures(table: Table) -> dict[str, list[LockTenure]]:
     """Maps each key to the tenures that the lock service showed, in order."""
     ops = table.ops("locks")
-    by_key: dict[str, list[Tenure]] = defaultdict(list)
-    held: dict[str, Tenure] = {}
+    by_key: dict[str, list[LockTenure]] = defaultdict(list)
+    held: dict[str, LockTenure] = {}
     for op in ops:
         for key, owner in op.value.changes.items():
             if key in held and held[key].owner == owner:
@@ -98,35 +98,37 @@ def seen_tenures(table: Table) -> dict[str, list[Tenure]]:
             if previous:
                 previous.until, previous.ended = op.latest, op
             if owner is not None:
-                held[key] = Tenure(key, owner, unchanged_until(op), ops[-1].latest, op, follows_rival=bool(previous))
+                held[key] = LockTenure(
+                    key, owner, unchanged_until(op), ops[-1].latest, op, follows_rival=bool(previous)
+                )
                 by_key[key].append(held[key])
     return dict(by_key)
 
 
-def all_tenures(table: Table, key: str) -> list[Tenure]:
+def all_tenures(table: Table, key: str) -> list[LockTenure]:
     """Returns the seen and the unseen tenures of a key, sorted by when they may have begun."""
     ops = table.ops("locks")
-    tenures, free_since = [Tenure(key, None, -FOREVER, ops[0].latest)], -FOREVER
+    tenures, free_since = [LockTenure(key, None, -FOREVER, ops[0].latest)], -FOREVER
     for tenure in seen_tenures(table)[key]:
         tenures += [*_unseen(table, key, free_since, tenure.seen_at), tenure]
         free_since = tenure.lasted
-    tenures += [*_unseen(table, key, free_since, FOREVER), Tenure(key, None, unchanged_until(ops[-1]), FOREVER)]
+    tenures += [*_unseen(table, key, free_since, FOREVER), LockTenure(key, None, unchanged_until(ops[-1]), FOREVER)]
     # Clock errors can make a tenure seem to begin before its predecessor.
     for later, earlier in pairwise(reversed(tenures)):
         earlier.since = min(earlier.since, later.since)
     return tenures
 
 
-def _unseen(table: Table, key: str, since: int, until: int) -> Iterator[Tenure]:
+def _unseen(table: Table, key: str, since: int, until: int) -> Iterator[LockTenure]:
     """Yields an unseen tenure for each sampled period between two times."""
     for start, end in sampled(table).within(since, until):
-        yield Tenure(key, None, start, end)
+        yield LockTenure(key, None, start, end)
 
 
 # ---- proofs of work --------------------------------------------------------------------------------------------------
 
 
-def first_work(table: Table, host: str, since: int, until: int) -> Work | None:
+def first_work(table: Table, host: str, since: int, until: int) -> WorkProof | None:
     """Returns the first proof of a candidate's work that ends between two times, or None."""
     reports = table.by_host("act")[host]
     position = bisect_left(reports, since, key=attrgetter("latest"))
@@ -136,11 +138,11 @@ def first_work(table: Table, host: str, since: int, until: int) -> Work | None:
     if report.value.folded and position:
         start = max(since, reports[position - 1].latest)
         if (end := start + _collapsed_ns(report)) < min(until, report.earliest):
-            return Work(start, end, report)
+            return WorkProof(start, end, report)
     return _line(table, report) if report.latest < until else None
 
 
-def last_work(table: Table, host: str, since: int, until: int) -> Work | None:
+def last_work(table: Table, host: str, since: int, until: int) -> WorkProof | None:
     """Returns the last proof of a candidate's work that ends between two times, or None."""
     reports = table.by_host("act")[host]
     position = bisect_left(reports, until, key=attrgetter("latest"))
@@ -150,15 +152,15 @@ def last_work(table: Table, host: str, since: int, until: int) -> Work | None:
     if position < len(reports) and reports[position].value.folded:
         end = min(until - 1, reports[position].earliest)
         if (start := end - _collapsed_ns(reports[position])) >= max(since, previous.latest):
-            return Work(start, end, reports[position])
+            return WorkProof(start, end, reports[position])
     return _line(table, previous) if previous.latest >= since else None
 
 
-def _line(table: Table, report: Op) -> Work:
+def _line(table: Table, report: Op) -> WorkProof:
     """Returns when the line of a recorded work report was printed. A probe has no line, but only a window."""
     if lease_of(table).probed:
-        return Work(earliest(report), report.latest, report)
-    return Work(max(earliest(report), report.earliest - report.value.unread_ns), report.latest, report)
+        return WorkProof(earliest(report), report.latest, report)
+    return WorkProof(max(earliest(report), report.earliest - report.value.unread_ns), report.latest, report)
 
 
 def _collapsed_ns(report: Op) -> int:

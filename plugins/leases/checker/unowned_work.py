@@ -31,18 +31,18 @@ from onethrone.plugins.leases.checker.candidates import lease_of, session_lock_a
 from onethrone.plugins.leases.checker.leaderships import LINE_DELAY_NS, usual_pace_ns
 from onethrone.plugins.leases.checker.run_part import candidates_of
 from onethrone.plugins.leases.checker.store_failovers import store_losses
-from onethrone.plugins.leases.checker.tenures import Tenure, Work, all_tenures, first_work, last_work
+from onethrone.plugins.leases.checker.tenures import LockTenure, WorkProof, all_tenures, first_work, last_work
 from onethrone.plugins.leases.checker.turns import faults_on
 
 START_NS = 1_000_000_000
 """A winner prints its first ACT line within this time and one unit of work after it has got the lock."""
 
 
-class Right(NamedTuple):
+class RightToWork(NamedTuple):
     """Until when, in ns, a candidate may work because of a tenure."""
 
     deadline: int
-    tenure: Tenure
+    tenure: LockTenure
     is_by_lease: bool = False
     """Whether the deadline depends on the lease duration."""
 
@@ -51,13 +51,13 @@ class UnownedWork(NamedTuple):
     """The first and last work of a candidate in a period in which it had no right to work."""
 
     host: str
-    first: Work
-    last: Work
-    lost: Tenure
+    first: WorkProof
+    last: WorkProof
+    lost: LockTenure
     """The last tenure before that work that may have been the candidate's."""
     uncertainty: Reason | None
     """Why a fault may explain the work after all."""
-    during: Tenure | None = None
+    during: LockTenure | None = None
     """The latest tenure that had begun by then."""
     owner: str | None = None
     """The candidate that evidently owned `during`."""
@@ -80,7 +80,7 @@ def unowned_work(
         end = min(following.since, until)
         granted = {host: _right(table, tenure, host) for host in hosts}
         if knows_each_end:
-            granted = dict.fromkeys(hosts, Right(tenure.until + LINE_DELAY_NS, tenure))
+            granted = dict.fromkeys(hosts, RightToWork(tenure.until + LINE_DELAY_NS, tenure))
         claims = {}
         if shows_owner and tenure.owner is not None:
             claims = _claims(table, rights, granted, end)
@@ -98,7 +98,9 @@ def unowned_work(
                 yield work._replace(during=tenure, owner=owner)
 
 
-def _claims(table: Table, rights: dict[str, Right], granted: dict[str, Right], until: int) -> dict[str, UnownedWork]:
+def _claims(
+    table: Table, rights: dict[str, RightToWork], granted: dict[str, RightToWork], until: int
+) -> dict[str, UnownedWork]:
     """Returns each candidate's work before `until` that the `granted` right would explain, and its old one does not."""
     claims = {}
     for host, right in granted.items():
@@ -108,7 +110,7 @@ def _claims(table: Table, rights: dict[str, Right], granted: dict[str, Right], u
     return claims
 
 
-def _unexcused(table: Table, host: str, right: Right, since: int, until: int) -> UnownedWork | None:
+def _unexcused(table: Table, host: str, right: RightToWork, since: int, until: int) -> UnownedWork | None:
     """Returns a candidate's work between two times that neither its right nor a fault certainly explains, or None."""
     lease, last = lease_of(table), last_work(table, host, since, until)
     if last is None or last.since <= right.deadline:
@@ -126,22 +128,22 @@ def _unexcused(table: Table, host: str, right: Right, since: int, until: int) ->
     return UnownedWork(host, first, last, right.tenure, uncertainty)
 
 
-def _right(table: Table, tenure: Tenure, host: str) -> Right:
+def _right(table: Table, tenure: LockTenure, host: str) -> RightToWork:
     """Returns until when a candidate may work if a tenure is its own."""
     lease, until = lease_of(table), tenure.until
     if is_released_by(table, tenure, host):
-        return Right(until, tenure)
+        return RightToWork(until, tenure)
     if tenure.has_expired:
-        return Right(until + LINE_DELAY_NS, tenure)
+        return RightToWork(until + LINE_DELAY_NS, tenure)
     if tenure.owner is None and not disturbed(table, host).touches(max(tenure.since, until - lease.tail_ns), until):
-        return Right(until + LINE_DELAY_NS, tenure)
+        return RightToWork(until + LINE_DELAY_NS, tenure)
     renewed_by = until
     if lease.expires and (isolations := table.when("isolated", of=host).sure.overlapping(tenure.lasted, until + 1)):
         renewed_by = min(since if until <= healed else until for since, healed in isolations)
-    return Right(max(until, renewed_by + lease.tail_ns) + LINE_DELAY_NS, tenure, is_by_lease=True)
+    return RightToWork(max(until, renewed_by + lease.tail_ns) + LINE_DELAY_NS, tenure, is_by_lease=True)
 
 
-def is_released_by(table: Table, tenure: Tenure, host: str) -> bool:
+def is_released_by(table: Table, tenure: LockTenure, host: str) -> bool:
     """Returns True if a tenure ended early, and a request of this candidate is the only one that can have ended it."""
     ended = tenure.ended
     if ended is None or tenure.has_expired or ended.value.is_sampled or set(ended.value.replies_to) != {host}:
@@ -153,7 +155,7 @@ def is_released_by(table: Table, tenure: Tenure, host: str) -> bool:
     return not faults.touches(tenure.lasted - lease.duration_ns, tenure.until)
 
 
-def _evident_owner(table: Table, tenure: Tenure, claims: dict[str, UnownedWork]) -> str | None:
+def _evident_owner(table: Table, tenure: LockTenure, claims: dict[str, UnownedWork]) -> str | None:
     """Returns the claimant that started to work when the tenure began, or else the one that worked last."""
 
     def evidence(host: str) -> tuple[bool, int]:
@@ -163,7 +165,7 @@ def _evident_owner(table: Table, tenure: Tenure, claims: dict[str, UnownedWork])
     return max(claims, key=evidence, default=None)
 
 
-def starts_promptly(table: Table, tenure: Tenure, host: str) -> bool:
+def starts_promptly(table: Table, tenure: LockTenure, host: str) -> bool:
     """Returns True if a candidate worked at the beginning of a tenure."""
     until = min(tenure.until, tenure.seen_at + START_NS + usual_pace_ns(table))
     return first_work(table, host, tenure.since, until) is not None

@@ -249,6 +249,22 @@ def test_lost_ops_of_the_lock_service_make_the_finding_inconclusive():
     assert outcome(one_more_line("released", 51), streams=streams) == ["events-missing"]
 
 
+@pytest.mark.parametrize(("is_held", "expected"), [(True, [(WITHOUT_LOCK, "n3")]), (False, [("overlap", "n2", "n3")])])
+def test_a_single_line_without_the_lock_is_not_called_an_overlap(is_held, expected):
+    builder = LockHistoryBuilder()
+    builder.holds("n2", 0.9, None if is_held else 2)
+    builder.works("n2", 1, 99, lead=True)
+    builder.kill("n3", 10, 11)
+    builder.report_work("n3", 60, 48)
+    assert outcome(builder) == expected
+
+
+def test_a_stray_line_does_not_keep_its_candidates_later_win_from_confirming_the_lock():
+    builder = ends("released", 49)
+    builder.report_work("n2", 15, 14.9)
+    assert "lock_grants" in check(builder).stats
+
+
 def test_work_in_an_overlap_gets_no_second_finding():
     builder = ends("expired", 60)
     builder.leads("n3", 55, 90)
