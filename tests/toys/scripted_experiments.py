@@ -17,7 +17,7 @@ def main(arguments: list[str]) -> int:
     step, *later = json.loads((folder / "script.json").read_text())
     (folder / "script.json").write_text(json.dumps(later or [step]))
     with (folder / "experiments.jsonl").open("a", buffering=1) as log:
-        log.writelines(step.get("log", []))
+        log.write("".join(step.get("log", [])))
         if "code" in step:
             print("out of namespaces", file=sys.stderr)
             return int(step["code"])

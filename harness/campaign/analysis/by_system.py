@@ -445,7 +445,7 @@ def results(
             outcome += f" {describe_errors(runs)}"
         untestable = totals.untestable.get(target, Untestable())
         rows.append(SystemResult(target, labels[target], bug, runs, word, outcome, untestable, speedup))
-    rows = [_require_enough_testing(plan, _require_experiments(plan, totals, row), rows) for row in rows]
+    rows = [_require_enough_testing(plan, totals, _require_experiments(plan, totals, row), rows) for row in rows]
     return _in_order(rows, [*(failure.name for failure in distinct), *labels.values()])
 
 
@@ -462,7 +462,9 @@ def _require_experiments(plan: CampaignPlan, totals: Totals, row: SystemResult) 
     return row._replace(word="inconclusive", outcome=f"{why[0].upper()}{why[1:]}.", tested_too_little=True)
 
 
-def _require_enough_testing(plan: CampaignPlan, row: SystemResult, rows: list[SystemResult]) -> SystemResult:
+def _require_enough_testing(
+    plan: CampaignPlan, totals: Totals, row: SystemResult, rows: list[SystemResult]
+) -> SystemResult:
     """Returns `row`, but makes a passed system inconclusive if none of its runs tested a failover or membership change.
 
     The runs of all its variants in `rows` count. A membership change is required only if runs requested one. If the
@@ -483,6 +485,10 @@ def _require_enough_testing(plan: CampaignPlan, row: SystemResult, rows: list[Sy
             tested_too_little=True,
         )
     if row.word != "passed" or not row.counts.passed or any(runs.passed > runs.without_failover for runs in variants):
+        return row
+    # The experiments of a sweep force failovers, but the one passed run that is kept may have had no fault.
+    of_system = (totals.experiments.get(other.target) for other in rows if other.name == row.name)
+    if any(counts and counts.sweep_finished > counts.untested for counts in of_system):
         return row
     why = next(filter(None, (runs.why_no_failover for runs in variants)), "")
     fault_sets = [name for target in plan.targets if target.name == row.target for name in fault_sets_of(plan, target)]

@@ -28,7 +28,7 @@ EXPLANATION = (
 LEGEND = (
     'A number counts the completed probes. "Failed" means that a run failed during that probe or the recovery from it, '
     'though an earlier fault may be the cause. "Incomplete" means that the fault had no effect, or that the run ended '
-    "during the probe. A cell is blank if the fault cannot be injected on that role."
+    "during the probe. A cell is blank if the fault cannot be injected on that role, or is left to experiments."
 )
 
 

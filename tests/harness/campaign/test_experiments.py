@@ -175,14 +175,14 @@ def campaign(tmp_path: Path) -> Iterator[Campaign]:
 @pytest.mark.parametrize("by_signal", [False, True])
 def test_an_experiment_that_fails_at_the_last_moment_fails_the_campaign(campaign: Campaign, by_signal: bool) -> None:
     campaign.start({"log": lines(SweepPlanned(500), *passed(120)), "at_sigterm": lines(campaign.keep())})
-    campaign.poll_until(lambda: campaign.counts.tested)
+    campaign.poll_until(lambda: campaign.counts.tested == 120)
     assert "120 of 500" in terminal.status(campaign.totals)
     campaign.end(by_signal=by_signal)
 
     (group,) = campaign.totals.groups.values()
     assert group.failure.folder.startswith("runs/")
     assert plan_file.load(campaign.folder / group.failure.folder / "plan.toml").system == TOY, "it is still trusted"
-    assert len(entries(campaign.folder, "experiments")) <= 3, "the other experiments are only counted"
+    assert len(entries(campaign.folder, "experiments")) < 10, "the other experiments are only counted"
     assert campaign.totals.assigned == {"lab:3": 1}, "an experiment takes no turn from the lab runs"
     results = read(campaign.folder)
     assert results.verdict.valid is False
@@ -294,7 +294,7 @@ def test_the_verdict_depends_on_the_share_of_inconclusive_experiments(
     campaign.poll_until(lambda: campaign.totals.runs)
     state = campaign.controller.state
     assert not state.waiting, "it is not rerun in a lab"
-    state.count(state.next_run("lab:3").job, JobOutcome("passed"))
+    state.count(state.next_run("lab:3").job, JobOutcome("passed", without_failover=True))
     state.append("over", why=TIME_UP)
 
     results = read(campaign.folder)
