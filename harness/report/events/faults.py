@@ -20,7 +20,7 @@ from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.nemesis.fault_types.interface import on_port
 from onethrone.nemesis.fault_types.load import WriteBurst
 from onethrone.nemesis.faults import FAULT_TYPES
-from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.formatting import REQUEST_EVENT, describe_trigger, join_names
 
 PROMPT_NS = 10**9
 """A server that goes down this soon after its fault needs no line of its own."""
@@ -108,9 +108,12 @@ def fault_clause(fault: InjectedFault) -> str:
     is_total = len(hosts) > 2 and all(len(fault.links[host]) == len(hosts) - 1 for host in hosts)
     if style(fault) == "partition" and is_total:
         return f"{join_names(hosts)} are isolated from each other{on_port(fault.parameters)}"
-    return describe_isolation(fault) or FAULT_TYPES[fault.type].describe(
+    clause = describe_isolation(fault) or FAULT_TYPES[fault.type].describe(
         True, _targets(fault), fault.parameters | {"grudge": fault.links, "evidence": fault.evidence}
     )
+    if fault.trigger and str(fault.trigger.get("event")).startswith(REQUEST_EVENT):
+        return f"{describe_trigger(fault.trigger, [], None)}, {clause}"
+    return clause
 
 
 def _changes_members(fault: InjectedFault) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from onethrone.plugins.leases.experiments.attempt import AttemptResult
-from onethrone.plugins.leases.experiments.catalog import Catalog, Experiment, Target
+from onethrone.plugins.leases.experiments.catalog import Experiment, ExperimentCatalog, RequestTarget
 from onethrone.plugins.leases.experiments.experiment import SeenRequest
 from onethrone.plugins.leases.experiments.testbed import Testbed
 
@@ -16,24 +16,24 @@ class Task:
     """An experiment with the attempts that it has had. If it observes the requests of a situation, it has a `role`."""
 
     experiment: Experiment
-    series: Series
+    series: ExperimentSeries
     in_sweep: bool = False
     role: str = ""
     results: list[AttemptResult] = field(default_factory=list)
 
 
-class Series:
+class ExperimentSeries:
     """The experiments on one testbed, which has either the user's lease or a shortened one."""
 
     def __init__(self, testbed: Testbed, *, is_fast: bool = False) -> None:
         self.testbed, self.is_fast = testbed, is_fast
-        self.catalog = Catalog(testbed.candidates, testbed.lease.duration_s)
+        self.catalog = ExperimentCatalog(testbed.candidates, testbed.lease.duration_s)
         self.seen: dict[str, Sequence[SeenRequest]] = {}
         """The requests of each role whose observation has finished."""
         self.sweep_size: int | None = None
 
     @property
-    def targets(self) -> list[Target]:
+    def targets(self) -> list[RequestTarget]:
         """The requests to inject faults at, as far as they are known."""
         return self.catalog.targets(self.seen)
 
@@ -53,7 +53,7 @@ class Series:
         yield from (Task(experiment, self) for experiment in catalog.long_leaderships())
 
 
-def tasks(all_series: Sequence[Series], seed: int) -> Iterator[Task | None]:
+def tasks(all_series: Sequence[ExperimentSeries], seed: int) -> Iterator[Task | None]:
     """Yields each series' systematic experiments, and then random ones from all in turn, if any sent a request."""
     for series in all_series:
         yield from series.systematic()

@@ -54,7 +54,7 @@ class AttemptResult(NamedTuple):
         return self.verdict is None or self.verdict.valid_in_campaign == "unknown"
 
 
-class Attempt:
+class ExperimentAttempt:
     """Starts an attempt in a new process. Its run goes into `folder`, as NAME/TIME."""
 
     def __init__(self, testbed: Testbed, schedule: Schedule, folder: Path) -> None:

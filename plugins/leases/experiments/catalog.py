@@ -52,7 +52,7 @@ TYPES_MAX = 12
 """Maximum number of request types in one situation."""
 
 
-class Fault(NamedTuple):
+class Disturbance(NamedTuple):
     """A way to disturb a candidate. `text` describes it, and `leases` is its length."""
 
     text: str
@@ -63,16 +63,16 @@ class Fault(NamedTuple):
         return self.text.format(length=f"{self.leases:g} leases")
 
 
-def _one_request(text: str, how: str, leases: float = 0.5) -> Fault:
-    return Fault(text, {"type": BreakRequests.name, "how": how, "count": 1}, leases)
+def _one_request(text: str, how: str, leases: float = 0.5) -> Disturbance:
+    return Disturbance(text, {"type": BreakRequests.name, "how": how, "count": 1}, leases)
 
 
-def _all_requests(text: str, how: str, leases: float) -> Fault:
-    return Fault(f"{text} for {{length}}", {"type": BreakRequests.name, "how": how}, leases)
+def _all_requests(text: str, how: str, leases: float) -> Disturbance:
+    return Disturbance(f"{text} for {{length}}", {"type": BreakRequests.name, "how": how}, leases)
 
 
-def _plain(fault_type: str, leases: float) -> Fault:
-    return Fault(f"{fault_type} for {{length}}", {"type": fault_type}, leases)
+def _plain(fault_type: str, leases: float) -> Disturbance:
+    return Disturbance(f"{fault_type} for {{length}}", {"type": fault_type}, leases)
 
 
 AT_REQUESTS = (
@@ -128,7 +128,7 @@ class Situation(NamedTuple):
     lasts_s: float
 
 
-class Target(NamedTuple):
+class RequestTarget(NamedTuple):
     """The `nth` request of a type in a situation. It was seen `after_s` seconds into the situation."""
 
     situation: Situation
@@ -137,7 +137,7 @@ class Target(NamedTuple):
     after_s: float
 
 
-class Catalog:
+class ExperimentCatalog:
     """Makes the experiments for these candidates, which are in the order of their queue, and one lease duration."""
 
     def __init__(self, candidates: Sequence[str], lease_s: float) -> None:
@@ -168,9 +168,9 @@ class Catalog:
         probe = self._probe(situation.hosts[0], end_s)
         return Experiment(f"{situation.role}: disturb no request", self._schedule([*setup, probe]))
 
-    def targets(self, seen: Mapping[str, Sequence[SeenRequest]]) -> list[Target]:
+    def targets(self, seen: Mapping[str, Sequence[SeenRequest]]) -> list[RequestTarget]:
         """Returns the targets, given the requests of each `observation` by its role."""
-        targets: list[Target] = []
+        targets: list[RequestTarget] = []
         repeated: set[tuple[str, bool]] = set()
         for situation in self.situations:
             for requests in list(_by_type(situation, seen.get(situation.role, ())).values())[:TYPES_MAX]:
@@ -183,10 +183,10 @@ class Catalog:
                     continue
                 for nth in sorted({1, last} if situation.setup else {last}):
                     request = requests[nth - 1]
-                    targets.append(Target(situation, request, nth, request.at_s - situation.begins_s))
+                    targets.append(RequestTarget(situation, request, nth, request.at_s - situation.begins_s))
         return [target for target in targets if target.after_s < WITHIN_MAX_S]
 
-    def sweep(self, targets: Sequence[Target]) -> list[Experiment]:
+    def sweep(self, targets: Sequence[RequestTarget]) -> list[Experiment]:
         """Returns an experiment for each fault at each target."""
         return [self._at_request(target, fault) for fault in AT_REQUESTS for target in targets if _fits(fault, target)]
 
@@ -216,7 +216,7 @@ class Catalog:
             for role, faults in cases.items()
         ]
 
-    def with_second_faults(self, targets: Sequence[Target], seed: int) -> Iterator[Experiment]:
+    def with_second_faults(self, targets: Sequence[RequestTarget], seed: int) -> Iterator[Experiment]:
         """Yields random experiments without end. A second fault hits one of the requests that follow the first."""
         if not targets:
             return
@@ -237,7 +237,7 @@ class Catalog:
             name, schedule = self._at_request(target, fault, [table])
             yield Experiment(f"{name}, then at {later.request.name}, {second} (no. {number})", schedule)
 
-    def _at_request(self, target: Target, fault: Fault, more: Sequence[FaultTable] = ()) -> Experiment:
+    def _at_request(self, target: RequestTarget, fault: Disturbance, more: Sequence[FaultTable] = ()) -> Experiment:
         situation = target.situation
         within_s = min(1.25 * target.after_s + max(self._lease_s / 2, SLACK_S), WITHIN_MAX_S)
         when = {
@@ -253,7 +253,7 @@ class Catalog:
         schedule = self._schedule([*setup, hit, *more, self._probe("@hit")])
         return Experiment(f"{situation.role}: at {request}, {fault}", schedule)
 
-    def _table(self, fault: Fault, at_s: float) -> FaultTable:
+    def _table(self, fault: Disturbance, at_s: float) -> FaultTable:
         return fault.table | {"id": "hit", "at": round(at_s, 3), "for": round(fault.leases * self._lease_s, 3)}
 
     def _probe(self, survivor: str, not_before_s: float = 0.0) -> FaultTable:
@@ -290,7 +290,7 @@ def _by_type(situation: Situation, seen: Sequence[SeenRequest]) -> dict[str, lis
     return by_type
 
 
-def _fits(fault: Fault, target: Target) -> bool:
+def _fits(fault: Disturbance, target: RequestTarget) -> bool:
     """Returns False if the request cannot fail, or if the fault would stop or pause a candidate that is stopping."""
     if fault.table.get("how") == ERROR:
         return target.request.can_fail

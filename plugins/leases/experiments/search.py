@@ -28,8 +28,8 @@ from onethrone.harness.campaign.jobs.experiment_log import (
 )
 from onethrone.harness.hosts.provision import restrictions
 from onethrone.plugins.leases.experiments import agenda, attempt, entry, pace
-from onethrone.plugins.leases.experiments.agenda import Series, Task
-from onethrone.plugins.leases.experiments.attempt import Attempt, AttemptResult
+from onethrone.plugins.leases.experiments.agenda import ExperimentSeries, Task
+from onethrone.plugins.leases.experiments.attempt import AttemptResult, ExperimentAttempt
 
 RUNNING = "running"
 """The subfolder for attempts whose experiment has no verdict yet."""
@@ -45,9 +45,9 @@ def main(argv: list[str]) -> int:
         try:
             restrictions.require_user_namespace()
             entry.become_root()
-            all_series = [Series(entry.load_testbed(folder / experiment_log.PLAN, resources))]
+            all_series = [ExperimentSeries(entry.load_testbed(folder / experiment_log.PLAN, resources))]
             if (fast := folder / experiment_log.FAST_PLAN).exists():
-                all_series.append(Series(entry.load_testbed(fast, resources), is_fast=True))
+                all_series.append(ExperimentSeries(entry.load_testbed(fast, resources), is_fast=True))
         except UsageError as error:
             _append(folder, ExperimentsImpossible(error.message))
             return 0
@@ -73,7 +73,7 @@ def _finished_before(folder: Path) -> set[tuple[str, bool]]:
 
 
 class _Search:
-    def __init__(self, folder: Path, request: ExperimentRequest, all_series: list[Series]) -> None:
+    def __init__(self, folder: Path, request: ExperimentRequest, all_series: list[ExperimentSeries]) -> None:
         self._folder, self._request, self._all_series = folder, request, all_series
         self._finished_before = _finished_before(folder)
         # Observations run again after a restart, because the log does not have the requests that they saw.
@@ -83,7 +83,7 @@ class _Search:
             if task is None or task.role or not self._has_finished_before(task)
         )
         self._repeats: deque[Task] = deque()
-        self._running: dict[int, tuple[Task, Attempt]] = {}
+        self._running: dict[int, tuple[Task, ExperimentAttempt]] = {}
         self._numbers = itertools.count()
         self._kept: Counter[str] = Counter()
         """How many runs are kept for each code of a violation or warning, and for each other verdict."""
@@ -100,7 +100,7 @@ class _Search:
             if machine.may_start(len(self._running), is_sweeping=is_sweeping) and (task := self._next_task()):
                 is_sweeping = task.in_sweep or not self._is_sweep_announced or (is_sweeping and bool(task.results))
                 folder = self._folder / RUNNING / str(next(self._numbers))
-                started = Attempt(task.series.testbed, task.experiment.schedule, folder)
+                started = ExperimentAttempt(task.series.testbed, task.experiment.schedule, folder)
                 self._running[started.pid] = task, started
             if store:
                 store.forget_output()

@@ -131,6 +131,7 @@ class _Record(msgspec.Struct):
     token: int | None = None
     folded: int = 0
     gap_ns: int = 0
+    unread_ns: _Time = 0
     last: bool = False
     started: int | None = None
     at_ns: _Time = 0
@@ -232,6 +233,8 @@ class CandidateLogParser:
             fields["token"] = record.token
         if record.folded:
             fields |= {"folded": record.folded, "gap_ns": record.gap_ns}
+        if record.unread_ns:
+            fields["unread_ns"] = record.unread_ns
         if record.last:
             fields["last"] = True
         process_ns = None if self._probed and f == "act" else self._process_ns

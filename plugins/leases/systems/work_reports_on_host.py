@@ -84,6 +84,8 @@ class CandidateEvent(NamedTuple):
     until_ns: int
     token: int | None = None
     line: str = ""
+    unread_ns: int = 0
+    """How long the line itself may have waited for its reader."""
 
 
 def strip_escapes(line: str) -> str:
@@ -220,6 +222,8 @@ class WorkReportCollapser:
         """Emits the record for an event, with these extra fields."""
         if event.token is not None:
             fields["token"] = event.token
+        if event.kind == "act" and event.unread_ns:
+            fields["unread_ns"] = event.unread_ns
         quote = {"line": event.line[:QUOTED_MAX]} if event.line and event.kind == "act" else {}
         self._emit(f=event.kind, **quote, **fields, since_ns=event.since_ns, until_ns=event.until_ns)
 
@@ -338,6 +342,7 @@ class EventTimestamper:
         """
         own_ns = max(self._floor_ns, event.since_ns)
         since_ns = own_ns if is_timely and event.kind != "act" else self._floor_ns
-        self._collapser.add(event._replace(since_ns=since_ns))
+        unread_ns = event.until_ns - (own_ns if is_timely else self._floor_ns)
+        self._collapser.add(event._replace(since_ns=since_ns, unread_ns=max(0, unread_ns)))
         if is_timely:
             self._floor_ns = own_ns

@@ -121,6 +121,13 @@ def test_only_the_first_work_report_after_a_pause_reaches_back_before_it() -> No
     assert [record["since_ns"] // MS for record in reader.end()] == [0, 80, 280, 480, 8980]
 
 
+def test_a_work_report_says_how_long_its_line_may_have_waited_for_the_reader() -> None:
+    reader = Reader()
+    reader.lines([100])
+    reader.lines([190], awake=False)
+    assert [record["unread_ns"] // MS for record in reader.end()] == [20, 90]
+
+
 def test_a_work_report_reaches_back_to_its_lead_and_a_want_only_to_its_own_line() -> None:
     reader = Reader()
     reader.lines([1000], "want")

@@ -1,0 +1,98 @@
+"""Experiments on a real Redis and a small program, one at a time and as a campaign's search."""
+
+import contextlib
+import json
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.plan import trust
+from onethrone.harness.runs import options
+from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone, until
+
+pytestmark = [pytest.mark.lab, pytest.mark.system]
+
+WORKER = Path(__file__).with_name("redis_worker.py")
+LEASE_S = 1.5
+LATE_WIN = """fault = [
+  { type = "kill", targets = "candidates", at = 0.1, for = 2 },
+  { type = "break-requests", how = "delay-reply", count = 1, targets = "reporter", at = 2, for = 2.5,
+    when = { event = "request SET", within_s = 4 } },
+]"""
+FAILED_ATTEMPT = """fault = [
+  { id = "hit", type = "break-requests", how = "error", count = 1, targets = "reporter", at = 0.1, for = 0.2,
+    when = { event = "request SET", server = "waiting", within_s = 2 } },
+  { type = "kill", targets = "candidates except @hit", after = "converged" },
+]"""
+
+
+def run(folder, bug, schedule, *more):
+    (folder / "schedule.toml").write_text(schedule)
+    program = ["--store", "redis", "--candidate", f"python3 {WORKER} {bug}", "--lease-time", f"{LEASE_S}s"]
+    return onethrone("run", *program, "--schedule", folder / "schedule.toml", "--results", folder, *more)
+
+
+def test_a_late_reply_shows_a_lease_that_is_counted_from_the_reply(tmp_path):
+    result = run(tmp_path, "late-reply", LATE_WIN)
+
+    assert result.returncode == 1, result.stdout + result.stderr
+    assert check(latest_run(tmp_path)).violated == ["mutual-exclusion"]
+    assert "sends its SET request, one reply to" in onethrone("report", latest_run(tmp_path), "--to", "md").stdout
+
+
+def test_a_correct_program_survives_that_reply(tmp_path):
+    assert_passed_unless_starved(run(tmp_path, "correct", LATE_WIN), tmp_path)
+    changes = [op.value["changes"] for op in read(latest_run(tmp_path)) if op.f == "locks" and "changes" in op.value]
+    assert len({change["lock"] for change in changes} - {None}) >= 3
+
+
+def test_a_waiter_that_gave_up_after_an_error_misses_its_turn(tmp_path):
+    result = run(tmp_path, "gives-up", FAILED_ATTEMPT, "--failover-deadline", "4s")
+
+    assert result.returncode == 1, result.stdout + result.stderr
+    assert check(latest_run(tmp_path)).violated == ["failover"]
+
+
+def test_a_fault_that_needs_a_lab_cannot_join_a_fault_at_a_request(tmp_path):
+    result = run(tmp_path, "correct", FAILED_ATTEMPT.replace('"kill"', '"partition"'))
+
+    assert result.returncode == 254
+    assert "partition needs a lab" in result.stderr
+
+
+def processes_with(text):
+    return subprocess.run(["pgrep", "-f", text], capture_output=True, text=True, check=False).stdout.split()
+
+
+def test_the_search_finds_the_bug_and_leaves_no_process_when_it_is_killed(tmp_path):
+    log, mark = tmp_path / "experiments.jsonl", tmp_path.name + str(time.monotonic_ns())
+
+    def failures():
+        lines = log.read_text().splitlines() if log.exists() else []
+        return [event for event in map(json.loads, lines) if event.get("verdict") == "failed"]
+
+    with contextlib.ExitStack() as resources:
+        settings = {"store": "redis", "candidate": f"python3 {WORKER} late-reply {mark}", "lease_time_s": LEASE_S}
+        trust.write(tmp_path / "plan.toml", options.plan_of(settings, resources)[0].to_toml())
+        (tmp_path / "request.json").write_text(json.dumps({"seed": 1, "end_by": time.monotonic() + 300}))
+        # Other tests keep the machine busy, so the search would run only a few experiments at a time.
+        code = (
+            "import sys; from onethrone.plugins.leases.experiments import pace, search;"
+            "pace.RUNNING_MIN, pace.FORCED_START_TICKS = 8, 2; search.main(sys.argv[1:])"
+        )
+        search = resources.enter_context(subprocess.Popen([sys.executable, "-c", code, tmp_path]))
+        resources.callback(search.kill)
+        until(failures, 200, "an experiment fails")
+        assert processes_with(mark)
+
+    until(lambda: not processes_with(mark), 10, "the candidates end with the search")
+    failure = failures()[0]
+    assert "delay" in failure["name"] or "pause" in failure["name"]
+    (kept,) = (tmp_path / failure["folder"]).glob("*/*")
+    assert check(kept).valid is False
+    assert {"plan.toml", "schedule.json"} <= {path.name for path in kept.iterdir()}
