@@ -26,11 +26,20 @@ only learns of a grant or a release from a reply, so the history has every chang
 Labs do the same, with a proxy that only passes bytes. `plugins.leases.checker.ownership` compares work with owners.
 
 **Nothing here knows a library.** The first experiments disturb no request, and note which types a candidate sends as a
-holder, a waiter, a newcomer and a successor. The sweep then tries every fault and length at each of those. After it
-come faults on each position in the queue, long leaderships, a shortened lease, and second faults.
+holder, a waiter, a successor and in three more roles. The sweep then tries every fault and length at each of those.
+After it come faults on each position in the queue, long leaderships, a shortened lease, and second faults.
 
 **A busy machine must not fail a run.** An experiment starts only while the machine has CPU time to spare, and records
-its late wakeups like any host. A failure is reported only if a second attempt has it too.
+its late wakeups like any host. A failure is *marginal* if starvation could explain it: a missed deadline, or any
+violation after a late wakeup or with a shortened lease. It is reported only if another attempt has it too.
+
+    search, agenda, pace, attempt       a campaign's process: what starts when, and which results are believed
+    catalog                             the experiments, as schedules
+    single_child, entry                 the process for one schedule, and how both processes set themselves up
+    experiment, nemesis_link            carries out one schedule
+    candidate_process, candidate_faults one candidate, and the faults on it
+    proxy, tls, protocols/              its proxy
+    testbed, namespaces                 the hosts
 
 Alternatives that were rejected:
 
