@@ -109,6 +109,11 @@ class Experiment(NamedTuple):
     name: str
     schedule: Schedule
 
+    @property
+    def role(self) -> str:
+        """The role or the position of the candidate that it disturbs."""
+        return self.name.partition(":")[0]
+
 
 class Situation(NamedTuple):
     """A role, and how a candidate gets into it.

@@ -12,6 +12,7 @@ import signal
 import time
 from collections import Counter, deque
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -33,8 +34,17 @@ from onethrone.plugins.leases.experiments.attempt import AttemptResult, Experime
 
 RUNNING = "running"
 """The subfolder for attempts whose experiment has no verdict yet."""
-KEPT_MAX = 6
-"""Maximum number of runs that are kept for one kind of result. One bug can fail hundreds of experiments."""
+KEPT_MAX = 2
+"""Maximum number of runs that are kept of one `_Kind`. One bug can fail hundreds of experiments."""
+
+
+class _Kind(NamedTuple):
+    """A kind of result. Two bugs often have the same code, but rarely in the same role too."""
+
+    verdict: FinalVerdict
+    is_fast: bool
+    code: str = ""
+    role: str = ""
 
 
 def main(argv: list[str]) -> int:
@@ -85,8 +95,7 @@ class _Search:
         self._repeats: deque[Task] = deque()
         self._running: dict[int, tuple[Task, ExperimentAttempt]] = {}
         self._numbers = itertools.count()
-        self._kept: Counter[str] = Counter()
-        """How many runs are kept for each code of a violation or warning, and for each other verdict."""
+        self._kept: Counter[_Kind] = Counter()
         self._is_sweep_announced = self._is_over = False
 
     def run(self) -> int:
@@ -116,7 +125,8 @@ class _Search:
         if not self._is_sweep_announced and (size := self._all_series[0].sweep_size):
             self._is_sweep_announced = True
             _append(self._folder, SweepPlanned(size))
-        self._is_over |= task is None and not self._running
+        if task is None and not self._running:
+            self._give_up("the candidates sent no request at which a fault could be injected")
         return task
 
     def _reap(self, store_pid: int | None) -> None:
@@ -135,7 +145,8 @@ class _Search:
 
     def _on_result(self, task: Task) -> None:
         """Repeats the task, or logs its verdict."""
-        confirmed = {code for code, count in self._kept.items() if count >= KEPT_MAX}
+        kinds = _kinds(task, "failed", task.results[-1])
+        confirmed = {kind.code for kind in kinds if self._kept[kind] >= KEPT_MAX}
         concluded = attempt.conclusion(task.results, confirmed)
         if concluded is None:
             self._repeats.append(task)
@@ -144,8 +155,7 @@ class _Search:
         if task.role:
             series.seen[task.role] = result.seen.requests
         if task.role and result.seen.problem and not series.is_fast and not any(series.seen.values()):
-            _append(self._folder, ExperimentsImpossible(f"without a lab, {result.seen.problem}"))
-            self._is_over = True
+            self._give_up(f"without a lab, {result.seen.problem}")
         elif not self._has_finished_before(task):
             kept = self._keep(task, verdict, result)
             name, seed = task.experiment.name, self._request.seed
@@ -153,15 +163,27 @@ class _Search:
         for each in task.results:
             shutil.rmtree(each.folder, ignore_errors=True)
 
+    def _give_up(self, why: str) -> None:
+        if not self._is_over:
+            _append(self._folder, ExperimentsImpossible(why))
+        self._is_over = True
+
     def _keep(self, task: Task, verdict: FinalVerdict, result: AttemptResult) -> str:
-        """Keeps the run if it shows something new, and returns the name of its subfolder, or else ""."""
-        if result.verdict is None or verdict in ("no-effect", "unconfirmed"):
+        """Keeps the run if it shows something new. Returns its subfolder if the campaign should count it, or else ""."""
+        if result.verdict is None or verdict == "no-effect":
             return ""
-        findings = result.verdict.violations or [*result.verdict.warnings, *result.verdict.unconfirmed]
-        kinds = {finding.code for finding in findings} or {verdict}
-        if all(self._kept[kind] >= (1 if kind == "passed" else KEPT_MAX) for kind in kinds):
+        kinds = _kinds(task, verdict, result)
+        if all(self._kept[kind] >= (KEPT_MAX if verdict in ("failed", "inconclusive") else 1) for kind in kinds):
             return ""
         self._kept.update(kinds)
-        name = f"kept-{secrets.token_hex(6)}"
+        name = f"{verdict}-{secrets.token_hex(6)}"
         attempt.keep(result, task.series.testbed, self._folder / name)
-        return name
+        return "" if verdict == "unconfirmed" else name  # the campaign would take it for a failure
+
+
+def _kinds(task: Task, verdict: FinalVerdict, result: AttemptResult) -> set[_Kind]:
+    """Returns one kind for each type of the result's worst findings, or one without a code if it has none."""
+    kind, found = _Kind(verdict, task.series.is_fast), result.verdict
+    findings = (found.violations or [*found.warnings, *found.unconfirmed]) if found else []
+    role = task.experiment.role if verdict in ("failed", "unconfirmed") else ""
+    return {kind._replace(code=finding.code, role=role) for finding in findings} or {kind}

@@ -192,9 +192,9 @@ class _GrpcConnection:
         return [StoreRequest(each.serialize(), call.method, is_routine) for each in frames]
 
     def _start_call(self, stream_id: int) -> None:
-        for name, value in self._decoder.decode(self._header_block):
-            if name == ":path":
-                self._calls[stream_id] = _GrpcCall(request_name(value.rpartition("/")[2]))
+        for name, value in self._decoder.decode(self._header_block, raw=True):
+            if name == b":path":
+                self._calls[stream_id] = _GrpcCall(request_name(value.rpartition(b"/")[2].decode(errors="replace")))
         self._header_block = b""
 
     def _error(self, call: _GrpcCall, frame: DataFrame) -> ErrorReply | None:
