@@ -244,7 +244,7 @@ class ExperimentCatalog:
 
     def _at_request(self, target: RequestTarget, fault: Disturbance, more: Sequence[FaultTable] = ()) -> Experiment:
         situation = target.situation
-        within_s = min(1.25 * target.after_s + max(self._lease_s / 2, SLACK_S), WITHIN_MAX_S)
+        within_s = min(1.25 * target.after_s + max(self._lease_s, SLACK_S), WITHIN_MAX_S)
         when = {
             "event": REQUEST_EVENT + target.request.name,
             "server": ", ".join(situation.hosts),

@@ -169,7 +169,7 @@ class _Search:
         self._is_over = True
 
     def _keep(self, task: Task, verdict: FinalVerdict, result: AttemptResult) -> str:
-        """Keeps the run if it shows something new. Returns its subfolder if the campaign should count it, or else ""."""
+        """Keeps the run if it shows something new. Returns its subfolder if the campaign should count it, or ""."""
         if result.verdict is None or verdict == "no-effect":
             return ""
         kinds = _kinds(task, verdict, result)
