@@ -12,7 +12,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
@@ -30,6 +29,7 @@ from onethrone.harness.workloads.interface import ClientError, OperationFailed, 
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.support import addresses
 from tests.support.four_letter_words import four_letter_word
+from tests.support.pythons import HOSTS_PYTHON
 
 if TYPE_CHECKING:
     from onethrone.plugins.etcd.settings import EtcdSettings
@@ -100,7 +100,7 @@ class Servers:
     def argv(self, host: str, server: ServerSpec) -> Sequence[str]:
         # The python3 on the PATH may be a slow wrapper script, or a release that cannot use the archive's bytecode.
         program, *arguments = server.argv
-        return [sys.executable if program == "python3" else program, *arguments]
+        return [HOSTS_PYTHON if program == "python3" else program, *arguments]
 
     def pid(self, host: str) -> int:
         """The process id of the server, on this machine."""

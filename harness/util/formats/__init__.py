@@ -1,1 +1,6 @@
-"""Reads and writes general formats: TOML files (`toml`), durations (`durations`), and zipped programs (`pyz`)."""
+"""Reads and writes general formats.
+
+toml            TOML files
+durations       durations
+pyz, bytecode   zipped programs for hosts, and their bytecode
+"""

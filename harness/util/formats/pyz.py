@@ -7,23 +7,21 @@ versions differ), and only `.py` files are included.
     data = build("onethrone.node")  ->  the bytes of `python3 onethrone-node.pyz serve ...`
 
 Python does not cache bytecode for modules in an archive, so a host compiles them at each start. A `compiled` archive
-avoids that if the host has our Python version, and other versions use the sources. Such an archive differs between
-machines, but the file `digest` in it does not, because that is a hash of the sources.
+avoids that if the host has the same Python version as this machine's distribution, and other versions use the sources.
+Such an archive differs between machines, but the file `digest` in it does not, because that is a hash of the sources.
 """
 
 from __future__ import annotations
 
-import functools
 import hashlib
-import importlib.machinery
 import importlib.util
 import io
-import marshal
 import zipfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from onethrone.harness import UsageError
+from onethrone.harness.util.formats import bytecode
 
 SHEBANG = b"#!/usr/bin/env python3\n"
 _EPOCH = (1980, 1, 1, 0, 0, 0)
@@ -48,7 +46,7 @@ def build(
     names |= {name: path.read_bytes() for name, path in paths.items()}
     digest = hashlib.blake2b(b"".join(names[name] for name in sorted(names)), digest_size=8).hexdigest()
     if compiled:
-        names |= {f"{name}c": _bytecode(paths.get(name, Path(name)), source) for name, source in names.items()}
+        names |= bytecode.compile_for_hosts(" ".join([package, *modules]), names)
     names |= files or {}
     return pack({**names, "digest": digest.encode(), "__main__.py": _MAIN.format(package=package).encode()})
 
@@ -62,19 +60,6 @@ def _source_files(module: str) -> dict[str, Path]:
     if spec and spec.origin:
         return {f"{stem}.py": Path(spec.origin)}
     raise UsageError(f"{module}: cannot build an archive, because there is no such module")
-
-
-@functools.cache
-def _bytecode(path: Path, source: bytes) -> bytes:
-    """Returns a module as a `.pyc` file that Python loads without comparing it with its source (PEP 552).
-
-    It uses our own `__pycache__`, because compiling the injector would cost each run a quarter of a second.
-    """
-    if source:
-        code = importlib.machinery.SourceFileLoader(path.stem, str(path)).get_code(path.stem)
-    else:  # a parent package is empty in the archive, whatever its file contains
-        code = compile(source, path.name, "exec")
-    return importlib.util.MAGIC_NUMBER + b"\1\0\0\0" + importlib.util.source_hash(source) + marshal.dumps(code)
 
 
 def pack(names: Mapping[str, bytes]) -> bytes:

@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.util.formats.pyz import build
 from onethrone.node.agent.version import code_version
 from tests.support.paths import ROOT
-from tests.support.pythons import PYTHONS
+from tests.support.pythons import HOSTS_PYTHON, PYTHONS
 
 
 def test_two_builds_are_identical_whatever_the_files_dates_and_order(tmp_path: Path) -> None:
@@ -24,7 +24,8 @@ def test_two_builds_are_identical_whatever_the_files_dates_and_order(tmp_path: P
     copy = tmp_path / "onethrone/node"
     shutil.copytree(ROOT / "node", copy)
     shutil.copy(ROOT / "onethrone/__init__.py", copy.parent)
-    (copy.parent / "harness").symlink_to(ROOT / "harness")
+    for folder in ("_migrations", "checker", "harness"):
+        (copy.parent / folder).symlink_to(ROOT / "onethrone" / folder)
     (copy / "__pycache__").mkdir(exist_ok=True)
     (copy / "notes.txt").write_text("not a program")
     for path in copy.rglob("*"):
@@ -55,9 +56,7 @@ def test_a_compiled_archive_runs_its_bytecode_and_has_the_version_of_its_sources
     (tmp_path / "node.pyz").write_bytes(build("onethrone.node", compiled=True))
     code = "from onethrone.node.agent import agent; print(agent.__file__, agent.code_version())"
     environment = {**os.environ, "PYTHONPATH": f"{tmp_path}/node.pyz"}
-    output = subprocess.check_output(
-        [sys.executable, "-S", "-c", code], cwd="/", env=environment, text=True, timeout=60
-    )
+    output = subprocess.check_output([HOSTS_PYTHON, "-S", "-c", code], cwd="/", env=environment, text=True, timeout=60)
     assert output.split() == [f"{tmp_path}/node.pyz/onethrone/node/agent/agent.pyc", code_version()]
 
 
