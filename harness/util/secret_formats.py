@@ -12,8 +12,11 @@ Logs can have millions of lines, and Python's `re` is slow. So each format has a
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import re
+import sys
+import threading
 import warnings
 from collections.abc import Iterator
 from functools import cache
@@ -22,6 +25,8 @@ from typing import Any, NamedTuple
 import re2  # type: ignore[import-untyped]
 
 from onethrone.harness.util.filesystem import private_files
+
+_IMPORT_MODE_LOCK = threading.Lock()
 
 
 class Found(NamedTuple):
@@ -183,20 +188,21 @@ def _tokens() -> Any:
 def _token_pattern() -> str:
     """Returns an RE2 pattern for the tokens of well-known services."""
     show_warning = warnings.showwarning
-    from detect_secrets.plugins import (  # slow to import
-        aws,
-        discord,
-        github_token,
-        gitlab_token,
-        jwt,
-        mailchimp,
-        openai,
-        sendgrid,
-        slack,
-        square_oauth,
-        stripe,
-        twilio,
-    )
+    with _lazy_imports_in("detect_secrets"):  # it would import an HTTP client and more, which takes 80 ms
+        from detect_secrets.plugins import (
+            aws,
+            discord,
+            github_token,
+            gitlab_token,
+            jwt,
+            mailchimp,
+            openai,
+            sendgrid,
+            slack,
+            square_oauth,
+            stripe,
+            twilio,
+        )
 
     if warnings.showwarning is not show_warning:  # the library sends all warnings to the log, which would hide them
         logging.captureWarnings(False)
@@ -220,3 +226,18 @@ def _token_pattern() -> str:
     short_prefixes = [*discord.DiscordBotTokenDetector.denylist, *twilio.TwilioKeyDetector.denylist]
     texts += [rf"\b{pattern.pattern}" for pattern in short_prefixes]
     return rf"(?:{'|'.join([*texts, *_OTHER_TOKENS])})[\w-]*"
+
+
+@contextlib.contextmanager
+def _lazy_imports_in(package: str) -> Iterator[None]:
+    """Makes the package's modules that the block imports put off their own imports until first use (PEP 810)."""
+    with _IMPORT_MODE_LOCK:
+        mode, import_filter = sys.get_lazy_imports(), sys.get_lazy_imports_filter()
+        # The mode applies to all threads, so the filter has to be in place for as long as the mode is.
+        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).partition(".")[0] == package)
+        sys.set_lazy_imports("all")
+        try:
+            yield
+        finally:
+            sys.set_lazy_imports(mode)
+            sys.set_lazy_imports_filter(import_filter)

@@ -106,3 +106,12 @@ def test_a_search_leaves_the_warnings_of_the_users_program_alone():
     )
     process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
     assert "still shown" in process.stderr
+
+
+def test_a_search_imports_no_http_client_and_leaves_later_imports_eager():
+    program = (
+        "import sys; from onethrone.harness.util import logged_secrets\n"
+        "logged_secrets.may_have_secret(b'text')\n"
+        "print('requests' in sys.modules, sys.get_lazy_imports(), sys.get_lazy_imports_filter())"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60) == "False normal None\n"
