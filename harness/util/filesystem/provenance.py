@@ -26,11 +26,17 @@ _IDENTIFYING_FILES = (
     ("failover.json", "plans", "runs"),
 )
 """Sets of names by which the folder of a run, a pack, a campaign or another experiment is recognized."""
+_FIRST_NAMES = frozenset(names[0] for names in _IDENTIFYING_FILES)
 
 
 def is_run(folder: Path) -> bool:
     """Returns True if the folder has the files of a run, a campaign or another experiment, whoever created it."""
-    return any(all(os.path.lexists(folder / name) for name in names) for names in _IDENTIFYING_FILES)
+    # This runs for each folder above each file that a plan names, and most of those have none of the first names.
+    present = {name for name in _FIRST_NAMES if os.path.lexists(f"{folder}/{name}")}
+    return any(
+        first in present and all(os.path.lexists(folder / name) for name in others)
+        for first, *others in _IDENTIFYING_FILES
+    )
 
 
 def in_run(file: Path) -> bool:
