@@ -36,7 +36,9 @@ test: $(TOOLS) host-packages ## Run lint, unit tests and end-to-end tests; needs
 		SNAPSHOTS='$(QUICK_SNAPSHOTS)' MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## Run `make test`, then the slow, snapshot, real-system, browser and container tests, the docs build, and mypy
-	@$(MAKE) --jobs=4 --keep-going image-and-pytest static-checks MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
+	@$(MAKE) test-packages
+	@$(MAKE) --jobs=5 --keep-going pytest-lab pytest-core pytest-others image static-checks \
+		MORE_TESTERS='-n $(shell expr $(TESTERS) + 1)' MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
 
 check: lint ## Check style, types and import rules
 	$(BIN)/mypy
@@ -142,10 +144,6 @@ PYTEST_CORE = tools/without-plugins $(PYTEST_ARGS)
 # The first tier runs this part with FEWER_TESTERS: more processes would cost more in collecting tests than they save.
 PYTEST_OTHERS = $(PYTEST) --part=others
 
-# The lab half takes the longest, so nothing delays its start but the packages and the image that it needs.
-image-and-pytest: image
-	@$(MAKE) pytest-lab pytest-core pytest-others MORE_TESTERS='-n $(shell expr $(TESTERS) + 1)'
-
 static-checks:
 	@for target in pytest-snapshots check docs; do nice -n 6 $(MAKE) $$target || exit; done
 
@@ -166,6 +164,7 @@ pytest-others: $(TOOLS)
 pytest-snapshots: $(TOOLS)
 	nice -n 5 $(PYTEST) $(SNAPSHOTS)
 
+# The tests that need the image run last (tests/conftest.py), so the others need not wait for it.
 # Where no image can be built, the tests of containers are skipped, and pytest lists them with the reason.
 image: $(RUNTIME) test-packages
 	-$(BIN)/onethrone hosts images build

@@ -58,13 +58,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item], config: pytest.Confi
         items[:] = [item for item in items if parts.part_of(item) == part]
     # Start two long files first.  In alphabetical order they come last, and the other processes would sit idle.
     long_files = ("tests/test_package.py", "tests/test_pytest_plugin.py")
-    items.sort(key=lambda item: not item.nodeid.startswith(long_files))
+    # `make test-all` builds the hosts' image while the other tests run.  These would build a second one.
+    need_the_image = tuple(f"tests/harness/hosts/provision/test_{name}.py" for name in ("containers", "every_kind"))
+    items.sort(key=lambda item: (not item.nodeid.startswith(long_files), item.nodeid.startswith(need_the_image)))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
     """Keep the garbage collector from scanning all modules and tests again and again, which took 8% of the time."""
-    gc.set_threshold(5000, 10, 20)
+    gc.set_threshold(50_000, 10, 20)
     try:
         return (yield)
     finally:
