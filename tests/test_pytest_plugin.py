@@ -334,7 +334,7 @@ def test_a_violation_fails_the_test_and_the_process_is_left_alone(project: Proje
 
 
 @pytest.mark.lab
-@pytest.mark.slow
+@pytest.mark.long_journey  # in CI, a fault without effect makes the verdict of the next test inconclusive
 def test_an_inconclusive_verdict_fails_the_test(project: Project) -> None:
     name = "test_" + "with_a_long_näme_" * 20
     project.write("test_unknown.py", INCONCLUSIVE + f"def {name}(cluster): ...")
@@ -447,6 +447,7 @@ def test_workers_take_turns_on_given_hosts_even_after_one_is_killed(project: Pro
     assert len(project.runs()) == 2
 
 
+@pytest.mark.slow
 def test_the_seed_of_a_plan_is_not_replaced_by_a_random_one(project: Project) -> None:
     (project.folder / "plan.toml").write_text("seed = 0")
     project.write(
@@ -458,3 +459,10 @@ def test_the_seed_of_a_plan_is_not_replaced_by_a_random_one(project: Project) ->
         """,
     )
     assert outcomes(project.run()) == {"test_seed": "passed"}
+
+
+@pytest.mark.slow
+def test_a_test_with_a_long_name_gets_a_folder(project: Project) -> None:
+    name = "test_" + "with_a_long_näme_" * 20
+    project.write("test_long.py", f"def {name}(onethrone_options): os.mkdir(onethrone_options['name'])")
+    assert outcomes(project.run()) == {name: "passed"}

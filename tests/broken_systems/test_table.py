@@ -18,7 +18,7 @@ from tests.broken_systems.rows import ROWS, RUN_DEADLINE_S, Trial
 from tests.broken_systems.table import COLUMNS, TABLE, DoesNotPass, Expectation, Fails, MakesNoSense, Passes
 
 WAYS = ("default", "kill")
-SAMPLE = {"servers.never-fails-over.default", "attached.correct.kill"}
+SAMPLE = {"servers.never-fails-over.default"}
 """The runs in `make test-all`.  The others are in `make suite NAME=broken`."""
 
 

@@ -34,6 +34,7 @@ def run_pytest(test: Path, *options: str) -> subprocess.CompletedProcess[str]:
     return python(test.parent, "pytest", "-p", "onethrone.plugins.pytest.hooks", test.name, *options)
 
 
+@pytest.mark.long_journey  # in CI, shrink_on_hosts/test_pytest_file.py runs the written test without hosts
 def test_it_fails_on_the_bad_release(tmp_path: Path) -> None:
     """Every restart takes the servers of that release back to term 0, whatever the timing."""
     schedule = complete([{"type": "kill", "targets": "all", "for_s": 1.0}], servers=3, seed=7)

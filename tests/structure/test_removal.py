@@ -134,6 +134,7 @@ def test_the_core_alone_finds_a_bug_and_hands_it_over(tmp_path: Path) -> None:
 
 
 @pytest.mark.lab
+@pytest.mark.long_journey  # in CI, harness/campaign/test_on_hosts.py runs a campaign without the plug-ins
 def test_the_core_alone_runs_a_campaign(tmp_path: Path) -> None:
     core = PartialCopy(tmp_path, PLUGINS)
     line = "campaign --system onethrone --hosts lab:3 --for 90s --jobs 1 --time-limit 20 --speedup 1 --seed 1 --json"

@@ -324,7 +324,8 @@ def test_the_simulator_refuses_a_change_once_and_not_for_each_seed(tmp_path: Pat
 
 
 @pytest.mark.needs_plugins
-@pytest.mark.system
+@pytest.mark.lab
+@pytest.mark.members  # in CI, live/test_members.py replaces etcd's leader
 def test_etcd_replaces_its_leader(tmp_path: Path) -> None:
     schedule = tmp_path / "replace.toml"
     schedule.write_text('fault = [{ type = "replace-member", targets = "leader" }]')

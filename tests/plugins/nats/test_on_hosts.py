@@ -28,6 +28,7 @@ def checked_run(version: str, results: Path) -> dict[str, Any]:
     return verdict
 
 
+@pytest.mark.catalog  # in CI, test_log.py sees a vote vanish, and tests/pinned checks a recording of this finding
 def test_a_release_that_forgets_votes_is_caught(tmp_path: Path) -> None:
     verdict = checked_run("2.12.3", tmp_path)
     assert verdict["valid"] is False

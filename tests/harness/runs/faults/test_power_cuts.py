@@ -115,7 +115,7 @@ def test_the_verdict_says_where_no_loss_was_tested(evidence: dict[str, Any], kep
 
 
 @pytest.mark.lab
-@pytest.mark.slow
+@pytest.mark.long_journey  # in CI, the injector's tests lose unsynced writes, and the simulator finds this bug
 def test_a_server_that_does_not_sync_its_log_is_caught_and_the_run_replays(tmp_path: Path) -> None:
     options = ("--hosts", "lab:3", "--schedule", ALL_AT_ONCE, "--results", tmp_path)
     result = onethrone("run", *options, "--bug", "log-not-synced")

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import onethrone
+from onethrone.checker.history import read
 from onethrone.errors import UsageError
 from onethrone.nemesis.schedule import load
 
@@ -28,6 +29,8 @@ def test_the_leader_is_replaced_and_the_schedule_repeats_that(tmp_path: Path) ->
         with pytest.raises(UsageError, match="spares=2"):
             cluster.add_member()
     assert cluster.result.violations == []
+    steps = [op.value["action"] for op in read(cluster.folder) if (op.f, op.type) == ("reconfigure", "ok")]
+    assert steps == ["remove", "add-learner", "promote"]
     assert [(fault.type, fault.targets) for fault in load(cluster.folder / "schedule.json").faults] == [
         ("replace-member", "leader")
     ]
