@@ -186,6 +186,7 @@ def dead_citations(source: str) -> list[str]:
     ]
 
 
+@pytest.mark.slow
 def test_the_pages_that_messages_and_docstrings_name_exist() -> None:
     names = tracked_files("*.py", "*.toml", "*.yaml", "*.yml", "*.sh", "*.go", "*.java", "*.js", "*.html", "tools/*")
     with_bad_examples = ("tests/test_citations.py", "tests/test_docs.py")

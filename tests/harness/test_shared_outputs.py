@@ -226,6 +226,7 @@ def shrink_with_unnamed_secret(state: CampaignState, secret: str, error: str) ->
     state.count_host_shrink(job, host_shrink.result_of(job, state.totals, state.folder, 1.0, error))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", ["unchecked", "counted", "shrink failed", "shrunk", "runs deleted"])
 def test_a_campaign_masks_a_secret_that_only_the_log_of_a_run_names(stage: str) -> None:
     planter, campaign = Planter(1), Path("campaign").resolve()

@@ -24,6 +24,7 @@ ON_HOSTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [HarnessError("no hosts today"), KeyboardInterrupt()], ids=["error", "Ctrl-C"])
 @pytest.mark.parametrize("command", ON_HOSTS)
 def test_a_command_that_gets_no_hosts_names_each_folder_that_it_leaves(

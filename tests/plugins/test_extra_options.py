@@ -217,6 +217,7 @@ def refusal(name: str, *changes: str) -> str:
     return ""
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("etcd"), reason="needs Debian's etcd-server")
 def test_etcd_refuses_only_the_keys_that_it_would_ignore() -> None:
     valid = "max-wals: 3\n'Snapshot-Count': 9\n# typo: 1\nSnapshotCatchUpEntries: 5\ncipher-suites:\n- a:b"
@@ -224,6 +225,7 @@ def test_etcd_refuses_only_the_keys_that_it_would_ignore() -> None:
     assert "snapshot-cont" in refusal("etcd", f"config={valid}\nsnapshot-cont: 9")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/usr/share/java/zookeeper.jar").exists(), reason="needs Debian's zookeeper")
 def test_zookeeper_refuses_only_the_keys_that_it_would_ignore() -> None:
     valid = "forceSync=no\nautopurge.purgeInterval=1\nssl.quorum.protocol=TLSv1.2\nauthProvider.7=a.B"

@@ -71,6 +71,7 @@ def test_plans_are_the_same(line: str, tmp_path: Path, monkeypatch: pytest.Monke
         assert onethrone(*shlex.split(line)).expect(0).stdout == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "file"), [("campaign", "campaign.jsonl"), ("lease", "history.jsonl")])
 def test_reports_are_the_same(name: str, file: str, tmp_path: Path) -> None:
     shutil.unpack_archive(TESTS / f"journeys/recorded/{name}.tar.xz", tmp_path)

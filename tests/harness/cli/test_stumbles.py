@@ -27,6 +27,7 @@ def test_a_version_with_too_many_digits_for_an_integer_is_refused(capsys: pytest
     assert (code, "must be a version number" in err) == (254, True), err
 
 
+@pytest.mark.slow
 def test_a_mistyped_bug_is_refused_before_shrinking_begins(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     command(capsys, "simulate", "--seed", "1", "--bug", "half-quorum", "--results", tmp_path)
     code, _, err = command(capsys, "shrink", tmp_path / "latest", "--bug", "half-qorum")

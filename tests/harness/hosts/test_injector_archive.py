@@ -11,6 +11,7 @@ import pytest
 from onethrone.harness.hosts.injector_archive import HOST_CODE, injector_archive
 
 
+@pytest.mark.slow
 @pytest.mark.needs_plugins
 @pytest.mark.parametrize("plugin", ["", *sorted({plugin for plugin, _ in HOST_CODE.installed()})])
 def test_host_code_loads_from_the_archive_alone_and_only_if_it_was_asked_for(plugin: str, tmp_path: Path) -> None:

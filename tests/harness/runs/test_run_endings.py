@@ -135,6 +135,7 @@ def test_every_output_of_a_run_gives_the_same_verdict(
     assert ("planted bug half-quorum" in facts(folder)["system"]) == (PLANTED in ending.changes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     ["passed", "failed", "no leader", "failed after the last op", "interrupted", "interrupted after a violation"],

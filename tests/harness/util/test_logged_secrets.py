@@ -86,6 +86,7 @@ def test_the_values_of_clients_stay_in_a_packed_history() -> None:
     assert packed.getvalue() == write % b"pwd=****"
 
 
+@pytest.mark.slow
 def test_a_log_full_of_ids_is_masked_quickly(tmp_path: Path) -> None:
     planter = Planter(1)
     redactor = Redactor({planter.secret("known"): "token" for _ in range(200)})

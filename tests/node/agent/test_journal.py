@@ -299,6 +299,7 @@ def test_every_kind_of_event_is_tried_below() -> None:
     assert set(events.Event.__args__) == tried  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 @given(delivered=st.lists(EVENTS, max_size=5))
 def test_every_event_comes_back(tmp_path_factory: pytest.TempPathFactory, delivered: list[Event]) -> None:
     path = tmp_path_factory.mktemp("journal") / "journal"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from onethrone.checker.model.extensions import parse_run
@@ -35,6 +36,7 @@ services:
 """
 
 
+@pytest.mark.slow
 def test_a_proxy_is_neither_a_part_of_the_application_nor_in_front_of_it(tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     application = ApplicationPlan(read="http://api:8080/", tools=("pgbouncer-exporter",))

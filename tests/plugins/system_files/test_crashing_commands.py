@@ -25,6 +25,7 @@ def commands(folder: Path, step_down: str) -> Any:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "crash"),
     [

@@ -7,6 +7,7 @@ import struct
 import zlib
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -86,6 +87,7 @@ def test_a_transaction_is_the_same_on_every_server(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200), st.binary(max_size=60))
 def test_a_file_may_hold_anything(after_header: bytes, record: bytes) -> None:
     for data in (after_header, HEADER + after_header, HEADER + entry(1, record) + after_header):
