@@ -3,6 +3,9 @@
 Each worker has a session on one server, and either writes the next unused number or reads one.  An operation is `info`
 if it times out or its session closes.  The worker then continues as a new process, on the next server.  At the end,
 each server is synced and read in full.
+
+Simulated operations are costly, so there are few workers, and they may pause for seconds.  If a leader keeps its role
+but no write succeeds, every server gets extra writes, as it does from its own writer on real hosts.
 """
 
 from __future__ import annotations
@@ -27,6 +30,10 @@ DEADLINE = 2 * SECOND
 PAUSE = 200 * MS
 """The time between a worker's attempts to open a session."""
 TIMEOUT_MS = 10_000
+STUCK_AFTER = 5 * SECOND
+"""How long a leader may go without a successful write before the extra writes start. With the default tick, that leaves
+time for a failover within the deadline of `availability`."""
+EXTRA_WRITE_PERIOD = SECOND
 
 
 class _Call:
@@ -61,6 +68,9 @@ class SimulatedClients:
         self.next_process = parameters.workers
         self.root_exists = False
         self.running = False
+        self.written_epoch: int | None = None
+        """The epoch of the latest successful write."""
+        self.are_writes_stuck = False
         self.calls: dict[int, _Call] = {}
         """The pending requests by cxid (request id), which is unique within a run."""
         self.sessions: dict[SimulatedProcess, list[_SimulatedWorker]] = {}
@@ -75,6 +85,27 @@ class SimulatedClients:
         self.running = True
         for worker in self.workers:
             self.world.at(self.world.now + round(self.random.random() * self.period), worker.next_operation)
+        self.write_if_stuck()
+
+    def write_if_stuck(self) -> None:
+        """Sends a write through each server if writes are stuck, and schedules the next check.
+
+        A leader whose links pass pings but drop writes loses only the followers that forward a write. With few writes,
+        it would keep its quorum past the deadline, and the checker could not tell whether the servers are to blame.
+        The extra writes go on until one succeeds, because the workers may also be too slow to try the next leader.
+        """
+        if not self.running:
+            return
+        world = self.world
+        servers = (host.process.server for host in world.hosts.values() if host.process is not None)
+        if world.now - world.last_write < STUCK_AFTER:
+            self.are_writes_stuck = False
+        elif any(server.serving and server.current_epoch == self.written_epoch for server in servers):
+            self.are_writes_stuck = True
+        if self.are_writes_stuck:
+            for name in self.names:
+                _Burst(self, name, sessions=1, writes=1)
+        world.at(world.now + EXTRA_WRITE_PERIOD, self.write_if_stuck)
 
     def stop(self) -> None:
         """Stop the workers. Pending operations end as unknown."""
@@ -124,6 +155,9 @@ class SimulatedClients:
             self.record.operation(number, "ok", f, value, server)
             if f == "create":
                 self.world.last_write = self.world.now
+                process = self.world.hosts[server].process
+                assert process is not None, "it has just answered"
+                self.written_epoch = process.server.current_epoch
 
     def end(self, cxid: int, error: int | None) -> None:
         """Ends the request `cxid` with this error code (None for unknown), if it is still pending."""
@@ -320,7 +354,7 @@ class _SimulatedWorker:
 
 
 class _Burst:
-    """The extra writes of a `load` fault. Simulated writes are costly, so by default each session sends only one."""
+    """Extra writes, as for a `load` fault. Simulated writes are costly, so by default each session sends only one."""
 
     def __init__(self, clients: SimulatedClients, host: str, sessions: int, writes: int) -> None:
         self.clients = clients
