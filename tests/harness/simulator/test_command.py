@@ -110,7 +110,7 @@ def test_a_failing_seed_is_named_and_saved_while_the_sweep_goes_on(tmp_path: Pat
 def test_an_inconclusive_seed_is_not_counted_as_failing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(progress, "LINE_EVERY_S", 0)
+    monkeypatch.setattr(progress, "LINE_EVERY_MAX_S", 0)
     no_faults = tmp_path / "no-faults.json"
     no_faults.write_text('{"duration_s": 10, "faults": []}')
     assert simulate("--seeds", "1:2", "--jobs", 1, "--schedule", no_faults, "--results", tmp_path, "--json") == 2
