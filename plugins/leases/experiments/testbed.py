@@ -32,6 +32,8 @@ from onethrone.plugins.system_files.commands_on_host import Commands
 
 PYTHON_S = 30.0
 """Maximum seconds for the hosts' Python to say its version."""
+QUICK_START = {"JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1"}
+"""A JVM lives for seconds here, so its optimizing compiler would only take CPU time from other experiments."""
 
 
 class _ThisMachine(ProgramStore):
@@ -119,7 +121,7 @@ class Testbed:
 
     def environment(self, host: str) -> dict[str, str]:
         """Returns the variables with which a host's commands find its programs."""
-        environment = dict(ENVIRONMENT)
+        environment = ENVIRONMENT | QUICK_START
         for name, folders in programs.search_paths(self._programs[host].trees).items():
             if folders:
                 environment[name] = os.pathsep.join(filter(None, [*folders, environment.get(name)]))
