@@ -34,7 +34,7 @@ class CandidateFaults:
         before_reply: Callable[[str], Awaitable[None]],
         on_request: Callable[[str, StoreRequest], None],
     ) -> None:
-        self.process = process
+        self.process, self._store_address = process, route.endpoint[0]
         self._before_reply, self._note_request = before_reply, on_request
         self.proxy = RequestProxy(process.host, route, self._on_request, self._on_reply)
         self.triggers: list[RequestTrigger] = []
@@ -54,7 +54,7 @@ class CandidateFaults:
             case "pause":
                 self._paused.add(fault)
                 process.pause()
-            case "net":
+            case "net" if self._store_address in request["links"]:  # a rival is only told to refuse the target
                 self._refused.add(fault)
                 self.proxy.refuse()
             case BreakRequests.name:

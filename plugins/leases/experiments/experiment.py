@@ -237,7 +237,7 @@ class _Experiment:
         driver = NemesisDriver(
             self._schedule,
             link.send_all,
-            {host: (entry.address or host,) for host, entry in self._run_op.ensemble.items()},
+            {host: (node.address,) for host, node in self._testbed.nodes.items()},
             self._recorder,
             self._monitor,
             self._progress,

@@ -88,7 +88,7 @@ class Testbed:
 
     def __init__(self, plan: Plan, resources: contextlib.ExitStack) -> None:
         # Each host has a whole loopback network to itself, and finds the lock service's proxy in there.
-        nodes = {
+        self.nodes = nodes = {
             host: Node(host, node.sid, f"127.0.1.{node.sid}", DIRECTORY, node.name)
             for host, node in ensemble_of(plan).nodes.items()
         }

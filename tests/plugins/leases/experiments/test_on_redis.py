@@ -51,6 +51,15 @@ def test_a_correct_program_survives_that_reply(tmp_path):
     assert len({change["lock"] for change in changes} - {None}) >= 3
 
 
+def test_refusing_a_waiter_leaves_the_holder_its_lock(tmp_path):
+    run(tmp_path, "correct", 'fault = [{ type = "refuse", targets = "n3", for = 3, scenario = "experiment.1" }]')
+
+    history = list(read(latest_run(tmp_path)))
+    refusal = [op.time for op in history if op.f == "refuse" and op.type == "ok"]
+    assert len(refusal) == 2
+    assert not [op for op in history if op.f == "locks" and "changes" in op.value and op.time > refusal[0]]
+
+
 def test_a_waiter_that_gave_up_after_an_error_misses_its_turn(tmp_path):
     result = run(tmp_path, "gives-up", FAILED_ATTEMPT, "--failover-deadline", "4s")
 
