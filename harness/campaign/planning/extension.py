@@ -29,7 +29,6 @@ class TargetTraits:
         keeps_run_length: Whether the default length of a run is long enough, so that a campaign does not raise it.
         needs_normal_timeouts: Whether shortened timeouts hide many of its bugs. They then get only half of the time.
         opt_in_faults: The fault types that the built-in fault sets leave out, each with the reason.
-        added_faults: The fault types that it gets only in a campaign. Its runs use the plug-ins that define them.
     """
 
     has_fixed_hosts: bool = False
@@ -37,7 +36,6 @@ class TargetTraits:
     keeps_run_length: bool = False
     needs_normal_timeouts: bool = False
     opt_in_faults: Mapping[str, str] = field(default_factory=dict)
-    added_faults: tuple[str, ...] = ()
 
 
 class ForecastPart(msgspec.Struct, frozen=True):

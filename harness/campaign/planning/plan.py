@@ -89,7 +89,6 @@ from onethrone.harness.systems.interface import SystemSettings
 from onethrone.harness.util.formats import durations, toml
 from onethrone.harness.util.formats.toml import Document, KeyPath, Problem, did_you_mean
 from onethrone.nemesis import member_rounds
-from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.faults import FAULT_TYPES, fault_type_hint
 from onethrone.nemesis.limits import Limits
 from onethrone.node import bugs
@@ -602,7 +601,6 @@ def _never(plan: CampaignPlan, hosts: HostsPlan) -> tuple[str, ...]:
 
 def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -> Plan:
     """Builds the plan of a run of the target on these hosts, without a name, a seed or a choice of fault types."""
-    added = plugins_naming(target_traits(target.system).added_faults).difference(target.plugins or ())
     run = Plan(
         system=target.system,
         system_settings=target.system_settings,
@@ -624,7 +622,7 @@ def _run_with_any_faults(plan: CampaignPlan, hosts: HostsPlan, target: Target) -
         accept=plan.accept,
         deadlines=target.deadlines,
         limits=target.limits,
-        plugins=(*(target.plugins or ()), *sorted(added)) or None,
+        plugins=target.plugins or None,
         parts=plan.parts.including(*target.parts),
     )
     with suppress(UsageError):  # `checks.problems` reports this error
