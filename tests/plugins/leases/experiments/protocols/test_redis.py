@@ -7,7 +7,7 @@ import pytest
 
 from onethrone.plugins.leases.injector.lookups.interface import TooManyKeys
 from onethrone.plugins.leases.injector.lookups.redis import encode_command
-from tests.plugins.leases.stores.loopback import DEADLINE_S, ProxiedStore, StoreServer
+from tests.plugins.leases.experiments.protocols.loopback import DEADLINE_S, ProxiedStore, StoreServer
 
 pytestmark = pytest.mark.system
 

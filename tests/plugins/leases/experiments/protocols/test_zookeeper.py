@@ -11,7 +11,7 @@ from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.plugins.leases.injector.lookups import zookeeper as lookup_module
 from onethrone.plugins.leases.injector.lookups.interface import TooManyKeys
 from onethrone.plugins.leases.systems import stores
-from tests.plugins.leases.stores.loopback import DEADLINE_S, ProxiedStore, StoreServer
+from tests.plugins.leases.experiments.protocols.loopback import DEADLINE_S, ProxiedStore, StoreServer
 from tests.support.deadlines import wait_until
 
 pytestmark = pytest.mark.system

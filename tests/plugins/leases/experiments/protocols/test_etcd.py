@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from onethrone.plugins.leases.injector.lookups.interface import TooManyKeys
-from tests.plugins.leases.stores.loopback import DEADLINE_S, ProxiedStore, running_etcd
+from tests.plugins.leases.experiments.protocols.loopback import DEADLINE_S, ProxiedStore, running_etcd
 
 pytestmark = pytest.mark.system
 

@@ -7,7 +7,7 @@ import pytest
 
 from onethrone.harness.util.filesystem.user_dirs import PROGRAM_LINKS
 from onethrone.plugins.leases.injector.lookups.interface import TooManyKeys
-from tests.plugins.leases.stores.loopback import DEADLINE_S, ProxiedStore, StoreServer, conda_programs
+from tests.plugins.leases.experiments.protocols.loopback import DEADLINE_S, ProxiedStore, StoreServer, conda_programs
 
 pytestmark = pytest.mark.leases
 

@@ -10,7 +10,13 @@ import types
 import pytest
 
 from onethrone.plugins.leases.injector.lookups import kubernetes as lookup_module
-from tests.plugins.leases.stores.loopback import DEADLINE_S, ProxiedStore, StoreServer, conda_programs, running_etcd
+from tests.plugins.leases.experiments.protocols.loopback import (
+    DEADLINE_S,
+    ProxiedStore,
+    StoreServer,
+    conda_programs,
+    running_etcd,
+)
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.leases
