@@ -69,7 +69,7 @@ PLUGIN = Plugin(
     name="leases",
     summary="Tests programs that compete for a lease.",
     switched_on_by="--candidate",
-    needs=("conda", "images", "system_files"),
+    needs=("applications", "conda", "images", "system_files"),  # the first for its fault `lose-replies`
     extends=("bisect", "failover_times", "known_bugs"),
     campaigns=(
         Campaigning(

@@ -338,7 +338,8 @@ def try_row(row: Row, deployment: str, cluster: onethrone.Cluster, observer: Obs
 
 
 def test_every_fault_type_has_a_row() -> None:
-    assert {row.type for rows in ROWS.values() for row in rows} == FAULT_TYPES.keys() - {"delete-pod"}  # needs pods
+    needs_no_lab = {"delete-pod", "break-requests"}  # their plug-ins test them, on pods and in experiments
+    assert {row.type for rows in ROWS.values() for row in rows} == FAULT_TYPES.keys() - needs_no_lab
 
 
 def case(deployment: str, groups: str, *marks: pytest.MarkDecorator) -> Any:

@@ -60,7 +60,8 @@ class ExperimentAttempt:
     def __init__(self, testbed: Testbed, schedule: Schedule, folder: Path) -> None:
         self._testbed, self._folder = testbed, folder
         self._run = folders.create(folder, testbed.plan.name)
-        self.overdue_at = time.monotonic() + 4 * schedule.duration_s + OVERDUE_S
+        self.began_at = time.monotonic()
+        self.overdue_at = self.began_at + 4 * schedule.duration_s + OVERDUE_S
 
         def task() -> int:
             seen = run_experiment(testbed, schedule, self._run, Progress(quiet=True))

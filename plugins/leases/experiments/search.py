@@ -94,6 +94,7 @@ class _Search:
         )
         self._repeats: deque[Task] = deque()
         self._running: dict[int, tuple[Task, ExperimentAttempt]] = {}
+        self._pace = pace.Pace()
         self._numbers = itertools.count()
         self._kept: Counter[_Kind] = Counter()
         self._is_sweep_announced = self._is_over = False
@@ -103,10 +104,10 @@ class _Search:
         signal.signal(signal.SIGTERM, lambda *_: setattr(self, "_is_over", True))
         store = entry.share_store([series.testbed for series in self._all_series])
         gc.freeze()  # or else each child's collector would copy all of this process's memory
-        machine, is_sweeping = pace.Pace(), True
+        is_sweeping = True
         while not self._is_over and time.monotonic() < self._request.end_by:
             self._reap(store.pid if store else None)
-            if machine.may_start(len(self._running), is_sweeping=is_sweeping) and (task := self._next_task()):
+            if self._pace.may_start(len(self._running), is_sweeping=is_sweeping) and (task := self._next_task()):
                 is_sweeping = task.in_sweep or not self._is_sweep_announced or (is_sweeping and bool(task.results))
                 folder = self._folder / RUNNING / str(next(self._numbers))
                 started = ExperimentAttempt(task.series.testbed, task.experiment.schedule, folder)
@@ -134,12 +135,13 @@ class _Search:
         for pid, (_, each) in self._running.items():
             if time.monotonic() > each.overdue_at:
                 os.kill(pid, signal.SIGKILL)
-        while self._running and (ended := os.waitpid(-1, os.WNOHANG))[0]:
-            pid, status = ended
+        while self._running and (ended := os.wait4(-1, os.WNOHANG))[0]:
+            pid, status, usage = ended
             if pid == store_pid:
                 raise ChildProcessError("the shared lock service exited")  # the campaign starts this process again
             if pid in self._running:
                 task, each = self._running.pop(pid)
+                self._pace.on_finished(usage.ru_utime + usage.ru_stime, time.monotonic() - each.began_at)
                 task.results.append(each.finish(os.waitstatus_to_exitcode(status)))
                 self._on_result(task)
 

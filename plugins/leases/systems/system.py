@@ -43,11 +43,9 @@ from onethrone.harness.systems.interface import (
     longest_lookups,
 )
 from onethrone.harness.systems.timeouts import NumericSetting, numeric_settings
-from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.fault_types.to_clients import TO_CLIENTS
 from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE, LeaseTerms
 from onethrone.plugins.leases.nemesis.generation import default_lease_limit_s
-from onethrone.plugins.leases.nemesis.lease_roles import LOSE_REPLIES
 from onethrone.plugins.leases.systems import candidate, stores
 from onethrone.plugins.leases.systems.candidate import CandidateSpec
 from onethrone.plugins.leases.systems.file import CANDIDATES, CANDIDATES_MIN, LeaseFile, parse
@@ -178,7 +176,7 @@ class LeaseSystem:
             title=f"{file.title or file.name} {file.settings.get('version', '')}".strip(),
             why_no_upgrade="a lease-based election cannot be mixed with another release",
             election=THROUGH_LEASE,
-            plugins=("leases", *plugins_naming([LOSE_REPLIES])),
+            plugins=("leases", "applications"),
             parts=Parts(LeaseProfile(terms, candidates, self._traits(terms, store))),
             renewal_s=terms.duration_s / 4,
             why_fixed_members="lease tests do not support membership changes",

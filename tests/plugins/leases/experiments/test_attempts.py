@@ -53,11 +53,12 @@ def test_a_failure_that_other_experiments_have_confirmed_is_not_repeated():
     assert conclusion([LATE], confirmed={"overlap"}) is None
 
 
-def starts(monkeypatch, busy_cores, *, free_gb=8, is_sweeping=True):
+def starts(monkeypatch, busy_cores, *, free_gb=8, is_sweeping=True, cpu_s=10):
     """Returns how many experiments start in 100 ticks on a machine with two cores and 8 GB."""
     loads = iter([MachineLoad(0, 0, 8 << 30), *[MachineLoad(busy_cores, 0, free_gb << 30)] * 100])
     monkeypatch.setattr(pace, "LocalMachine", lambda: SimpleNamespace(cores=2, measure=lambda: next(loads)))
     machine, running = pace.Pace(), 0
+    machine.on_finished(cpu_s, wall_s=20)
     for _ in range(100):
         running += machine.may_start(running, is_sweeping=is_sweeping)
     return running
@@ -67,4 +68,5 @@ def test_experiments_start_while_the_machine_has_room(monkeypatch):
     assert starts(monkeypatch, 1.4) == 100
     assert starts(monkeypatch, 1.4, is_sweeping=False) == pace.RUNNING_MIN
     assert starts(monkeypatch, 2.0) == pace.RUNNING_MIN
+    assert starts(monkeypatch, 2.0, cpu_s=1) == 10  # half a core
     assert starts(monkeypatch, 0.1, free_gb=1) == 1
