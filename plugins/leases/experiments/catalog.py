@@ -32,6 +32,7 @@ from onethrone.plugins.leases.runs.experiment_suitability import SCENARIO
 type FaultTable = dict[str, Any]
 """A fault as one would write it in a schedule file."""
 
+WINNER, LEAVER = "winner of a free lock", "leaving holder"
 SHORT, MEDIUM, LONG = 0.3, 1.25, 4.0
 """Fault lengths in leases: one that a holder survives, one that ends its lease, and one that outlasts most retries."""
 PROBE_LEASES = 2.5
@@ -79,12 +80,12 @@ AT_REQUESTS = (
     _one_request("answer with an error", ERROR),
     _one_request("lose the reply", LOSE_REPLY),
     _all_requests("delay all replies", DELAY_REPLY, MEDIUM),
-    _plain("stop", SHORT),
-    _plain("refuse", LONG),
+    _plain("refuse", MEDIUM),
     _plain("pause", MEDIUM),
     _all_requests("lose all replies", LOSE_REPLY, MEDIUM),
+    _plain("stop", SHORT),
+    _plain("refuse", LONG),
     _one_request("lose the request", LOSE_REQUEST),
-    _plain("refuse", MEDIUM),
     _one_request("delay the reply by {length}", DELAY_REPLY),
     _one_request("delay the reply by {length}", DELAY_REPLY, MEDIUM),
     _all_requests("answer with errors", ERROR, MEDIUM),
@@ -155,7 +156,7 @@ class ExperimentCatalog:
             Situation("holder", [holder], [], STEP_S, 1.5 * lease),
             Situation("waiter", [first], [], STEP_S, 1.5 * lease),
             Situation(
-                "winner of a free lock",
+                WINNER,
                 [first],
                 [_down("kill", rivals, STEP_S), _down("kill", [first], STEP_S, free_at_s)],
                 free_at_s - STEP_S,
@@ -163,7 +164,7 @@ class ExperimentCatalog:
             ),
             Situation("newcomer", [last], [_down("kill", [last], STEP_S, 4 * STEP_S)], 3 * STEP_S, START_S),
             Situation("successor", waiters, [_down("kill", [holder], 2 * STEP_S)], STEP_S, PROBE_LEASES * lease),
-            Situation("leaving holder", [holder], [_down("stop", [holder], 2 * STEP_S, 1.0)], STEP_S, 1.0),
+            Situation(LEAVER, [holder], [_down("stop", [holder], 2 * STEP_S, 1.0)], STEP_S, 1.0),
         )
 
     def observation(self, situation: Situation) -> Experiment:
@@ -180,13 +181,15 @@ class ExperimentCatalog:
         for situation in self.situations:
             for requests in list(_by_type(situation, seen.get(situation.role, ())).values())[:TYPES_MAX]:
                 kind, last = (requests[0].name, requests[0].was_working), min(len(requests), NTH_MAX)
-                # An attempt that wins differs from the attempts that a waiter repeats, although they look the same.
-                may_win = situation.role == "winner of a free lock" and not requests[0].was_working
-                if not situation.setup:
+                if kind in repeated:
+                    # An attempt that wins differs from the attempts that a waiter repeats, although it looks the same.
+                    numbers = [1] if situation.role == WINNER and not requests[0].was_working else []
+                elif situation.setup:
+                    numbers = sorted({1, last})
+                else:
+                    numbers = [last]
                     repeated.add(kind)
-                elif kind in repeated and not may_win:
-                    continue
-                for nth in sorted({1, last} if situation.setup else {last}):
+                for nth in numbers:
                     request = requests[nth - 1]
                     targets.append(RequestTarget(situation, request, nth, request.at_s - situation.begins_s))
         return [target for target in targets if target.after_s < WITHIN_MAX_S]
@@ -299,4 +302,4 @@ def _fits(fault: Disturbance, target: RequestTarget) -> bool:
     """Returns False if the request cannot fail, or if the fault would stop or pause a candidate that is stopping."""
     if fault.table.get("how") == ERROR:
         return target.request.can_fail
-    return target.situation.role != "leaving holder" or fault.table["type"] not in ("stop", "pause")
+    return target.situation.role != LEAVER or fault.table["type"] not in ("stop", "pause")

@@ -56,6 +56,12 @@ def test_a_repeated_request_is_a_target_once_and_again_when_it_wins():
     ]
 
 
+def test_candidates_that_take_turns_have_each_request_as_a_target_once():
+    turns = requests("n2", "try", 1, 2) + requests("n3", "try", 1.5, 2.5)
+    seen = {"holder": turns, "waiter": turns, "winner of a free lock": requests("n3", "try", 8, 9)}
+    assert targets_of(seen) == [("holder", "try", 2), ("winner of a free lock", "try", 1)]
+
+
 def test_a_program_without_requests_has_no_sweep_and_no_second_faults():
     catalog = ExperimentCatalog(CANDIDATES, 4)
     assert catalog.sweep(catalog.targets({})) == []
