@@ -41,7 +41,7 @@ def untested_fault_types(table: Table) -> list[Reason]:
     """Returns a reason for each fault type that the user asked for, and that never took effect."""
     tested = {fault.f for fault in effective_faults(table) if not _is_unheard_request(table, fault)}
     return [
-        Reason(FAULT_UNTESTED, _describe_untested(name, [fault for fault in table.faults if fault.f == name]))
+        Reason(FAULT_UNTESTED, _describe_untested(table, name))
         for name in table.run.requested_faults
         if name not in tested
     ]
@@ -62,8 +62,12 @@ def _answers(fault: RecordedFault) -> list[str]:
     return [str(own["answer"]) for own in evidence if isinstance(own, dict) and own.get("answer")]
 
 
-def _describe_untested(fault_type: str, attempts: list[RecordedFault]) -> str:
+def _describe_untested(table: Table, fault_type: str) -> str:
     """Says why none of the attempts to inject a fault type counts, and what to do about it."""
+    attempts = [fault for fault in table.faults if fault.f == fault_type]
+    missed = (op.error for op in table.events if op.process == "nemesis" and op.f == fault_type and op.error)
+    if not attempts and (why := next(missed, None)):
+        return f"no {fault_type} fault was triggered: {why}"
     if not attempts:
         return f"no {fault_type} fault was injected before the run ended; run for longer, or with fewer fault types"
     if fault_type == STEP_DOWN and any(fault.started for fault in attempts):

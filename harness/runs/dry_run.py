@@ -85,7 +85,8 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     run_op = parse_run(run_schedule.run_op_value(plan, system, ensemble))
     activities = [activity.preview(run_op) for activity in activities_of(plan, system)]
     is_whole = verbose or is_untrusted
-    lines = [*_describe_commands(plan, activities, is_untrusted), *_describe_hosts(plan, system, ensemble, is_whole)]
+    hosts = ["Runs without a lab."] if has_own_runner else _describe_hosts(plan, system, ensemble, is_whole)
+    lines = [*_describe_commands(plan, activities, is_untrusted), *hosts]
     lines += [line for activity in activities for line in activity.steps]
     lines += preview.setup_steps
     if not platform_traits(plan).provides_hosts and (is_whole or not host_spec(plan.hosts).provisioned):

@@ -19,6 +19,7 @@ from onethrone.harness.plan.schema import (
 from onethrone.nemesis.faults import default_fault_types
 from onethrone.nemesis.pairs import COORDINATORS, FOLLOWER, LEADER, PAIRS
 from onethrone.nemesis.sweep import Probe
+from onethrone.plugins.leases.checker.ownership import LOCK_NOT_RENEWED
 from onethrone.plugins.leases.nemesis.break_requests import BreakRequests
 from onethrone.plugins.leases.nemesis.lease_roles import LOSE_REPLIES, usual_candidate_faults
 from onethrone.plugins.leases.runs.experiment_suitability import why_impossible
@@ -58,6 +59,7 @@ class LeaseCampaigns(SystemFileCampaigns):
             # So a short lease hides many overlaps.
             needs_normal_timeouts=True,
             opt_in_faults=dict.fromkeys(not_for_candidates, why),
+            main_codes={LOCK_NOT_RENEWED.code: "work without the lock"},  # both need to know which key is the lock
         )
 
     def forecast(self, run: Plan) -> LeaseForecast | None:

@@ -220,6 +220,10 @@ class RunList:
         level_of = self._policy.level_of_warning
         return [code for code, count in self.warnings.items() if level_of(code, count.causes) == "failure"]
 
+    def has_tested(self, code: str) -> bool:
+        """Returns True if a run would have noticed a finding with this code."""
+        return any(code in (outcome.tested_codes or ()) for outcome in self._outcomes)
+
     def untested_codes(self, planned: WarningPolicy) -> list[str]:
         """Returns the codes that no run tested, among those that the plan or a later `--fail-on` names."""
         tested = [outcome.tested_codes for outcome in self._outcomes if outcome.tested_codes is not None]

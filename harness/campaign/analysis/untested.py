@@ -28,6 +28,7 @@ from onethrone.harness.campaign.analysis.totals import Totals
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
 from onethrone.harness.campaign.jobs.coverage import Coverage
 from onethrone.harness.campaign.planning import plan as plans
+from onethrone.harness.campaign.planning.extension import target_traits
 from onethrone.harness.campaign.planning.plan import CampaignPlan, Target
 from onethrone.nemesis.extensions import plugins_naming
 from onethrone.nemesis.faults import FAULT_TYPES, default_fault_types, fault_types_of, standalone_plugins
@@ -39,13 +40,15 @@ _UNTRIED, _NO_EFFECT, _NOT_GENERATED = "not exercised by any run", "never took e
 NOT_PROBED = "not probed yet; a long enough campaign tries them all"
 _INCOMPLETE = "tried, but the probe was never completed"
 _IMPORTANT = (
-    *("everything", "timeouts", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN),
+    *("everything", "timeouts", "finding", _UNTRIED, plans.HOSTS_CANNOT, _NO_EFFECT, _NOT_GENERATED, _NO_RUN),
     *("single fault", "scenario"),
 )
 """The important subjects and reasons, the most important first. Other gaps follow from the plan or the system."""
 NAMED_MAX = 3
 
-Subject = Literal["fault", "single fault", "guarantee", "scenario", "size", "fault set", "timeouts", "everything"]
+Subject = Literal[
+    "fault", "single fault", "guarantee", "finding", "scenario", "size", "fault set", "timeouts", "everything"
+]
 
 
 class CoverageGap(NamedTuple):
@@ -74,6 +77,7 @@ class CoverageGap(NamedTuple):
             return self.brief
         names = join_with_and(list(self.names))
         own = {"size": f"clusters of {names} servers", "timeouts": f"{names} timeouts", "everything": "everything"}
+        own["finding"] = names
         if self.subject == "fault set":  # Another set may have had the same faults, so only such runs are missing.
             quoted = " or ".join(f'"{name}"' for name in self.names)
             return f"runs with only the fault set {quoted}"
@@ -156,6 +160,9 @@ def _untested_items(
     yield from (("guarantee", name, why) for name, why in untestable.declarable.items())
     untried = dict.fromkeys(name for row in rows for name in row.counts.untried)
     yield from (("guarantee", name, _UNTRIED) for name in untried if name not in _tested_guarantees(rows, verdict))
+    for code, what in target_traits(target.system).main_codes.items():
+        if has_runs and not any(row.counts.has_tested(code) for row in rows):
+            yield "finding", what, "no run could have noticed it"
 
 
 def _swept_by_experiments(target: Target, totals: Totals) -> tuple[str, ...]:

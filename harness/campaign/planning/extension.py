@@ -29,6 +29,7 @@ class TargetTraits:
         keeps_run_length: Whether the default length of a run is long enough, so that a campaign does not raise it.
         needs_normal_timeouts: Whether shortened timeouts hide many of its bugs. They then get only half of the time.
         opt_in_faults: The fault types that the built-in fault sets leave out, each with the reason.
+        main_codes: The codes that users expect every campaign to test, each with a phrase for what it stands for.
     """
 
     has_fixed_hosts: bool = False
@@ -36,6 +37,7 @@ class TargetTraits:
     keeps_run_length: bool = False
     needs_normal_timeouts: bool = False
     opt_in_faults: Mapping[str, str] = field(default_factory=dict)
+    main_codes: Mapping[str, str] = field(default_factory=dict)
 
 
 class ForecastPart(msgspec.Struct, frozen=True):

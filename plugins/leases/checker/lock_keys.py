@@ -5,9 +5,9 @@ The lock service lists every key that expires, including heartbeats and caches. 
 1.  A key is *plausible* if it explains all work before the first fault, and at least the first line of the run.
 2.  A plausible key is *confirmed* if it changed hands together with the work: a candidate got it, and started to work
     at once, after another candidate had done the same. One candidate is enough if it announced a new leadership.
-    A change right after a rival's start does not count if the key may be that rival's heartbeat.
+    A change right after a rival's restart does not count if the key may be that rival's heartbeat.
 3.  A key *shows no owner* if two candidates had the same name in it, as with a constant value, or if its name changed
-    under one working candidate, as with a timestamp. It is never confirmed.
+    under one working candidate, or many of its names outlasted a turn, as with a timestamp. It is never confirmed.
 4.  A plausible key that changed hands but is not confirmed is *doubtful*. It proves nothing. But it may be the real
     lock, so it explains all work while anybody holds it.
 """
@@ -20,13 +20,16 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
-from onethrone.checker.facts.intervals import Intervals, sweep
+from onethrone.checker.facts.intervals import FOREVER, Intervals, sweep
 from onethrone.checker.facts.table import Table, derived
 from onethrone.plugins.leases.checker.candidates import lease_of
 from onethrone.plugins.leases.checker.leaderships import usual_pace_ns
 from onethrone.plugins.leases.checker.run_part import candidates_of
 from onethrone.plugins.leases.checker.tenures import LockTenure, first_work, last_work, seen_tenures
 from onethrone.plugins.leases.checker.unowned_work import START_NS, starts_promptly, unowned_work
+
+SHARED_MIN, SHARED_SHARE = 3, 1 / 3
+"""How many of a key's tenures must have had several workers to doubt the key. A bug causes that only now and then."""
 
 
 class LockKeys(NamedTuple):
@@ -48,7 +51,9 @@ def lock_keys(table: Table) -> LockKeys:
         shows_owner = _shows_owner(table, key)
         if shows_owner:
             plausible.append(key)
-        if shows_owner and any(old.owner != new.owner and not _may_be_restart(table, new) for old, new in handovers):
+        if shows_owner and any(
+            old.owner != new.owner and not _may_be_restart(table, old, new) for old, new in handovers
+        ):
             confirmed.append(key)
         elif any(winner(table, old) != winner(table, new) for old, new in handovers):
             doubtful.append(key)
@@ -105,13 +110,16 @@ def _handovers(table: Table, key: str) -> Iterator[tuple[LockTenure, LockTenure]
             yield old, new
 
 
-def _may_be_restart(table: Table, tenure: LockTenure) -> bool:
-    """Returns True if a tenure may be the heartbeat of a candidate that had just started, and not its winner's lock."""
-    if tenure.seen_at not in _several_keys_held(table):  # the winner would have a heartbeat too
+def _may_be_restart(table: Table, old: LockTenure, new: LockTenure) -> bool:
+    """Returns True if two tenures may be the heartbeats of a candidate before and after a restart, and not locks."""
+    if new.seen_at not in _several_keys_held(table):  # the winner would have a heartbeat too
         return False
-    since = tenure.since - max(lease_of(table).duration_ns, table.run.boot_ns)
-    others = (other for other in candidates_of(table.run) if other != winner(table, tenure))
-    return any(_has_op(table, other, "started", since, tenure.seen_at) for other in others)
+    since = max(old.seen_at, new.since - max(lease_of(table).duration_ns, table.run.boot_ns))
+    others = (other for other in candidates_of(table.run) if other != winner(table, new))
+    return any(
+        _has_op(table, other, "started", -FOREVER, old.seen_at) and _has_op(table, other, "started", since, new.seen_at)
+        for other in others
+    )
 
 
 @derived
@@ -141,4 +149,11 @@ def _shows_owner(table: Table, key: str) -> bool:
         hosts = workers(table, old)
         if new.follows_rival and not old.has_expired and len(hosts) == 1 and hosts == workers(table, new):
             return False
-    return True
+    counts = [_certain_workers(table, tenure) for tenure in tenures]
+    shared = sum(count > 1 for count in counts)
+    return shared < max(SHARED_MIN, SHARED_SHARE * sum(count > 0 for count in counts))
+
+
+def _certain_workers(table: Table, tenure: LockTenure) -> int:
+    """Returns how many candidates worked while a tenure certainly lasted."""
+    return sum(first_work(table, host, tenure.seen_at, tenure.lasted) is not None for host in candidates_of(table.run))

@@ -495,7 +495,7 @@ def _remark(summary: GuaranteeSummary) -> str:
     """Returns the sentences about what the run could not have noticed."""
     clocks = f"Faults {WALL_CLOCK_ONLY}." if "wall_clock_faults" in summary.result.stats else ""
     why = ownership.why_unchecked(summary.result)
-    owners = f"Only overlaps were checked, because {why}." if why and summary.valid is not False else ""
+    owners = f"Work without the lock may have gone unnoticed: {why}." if why and summary.valid is not False else ""
     return " ".join(filter(None, (_describe_slow_pace(summary), clocks, owners)))
 
 

@@ -83,15 +83,22 @@ def stats(table: Table) -> dict[str, float]:
     keys = lock_keys(table)
     if not keys.is_confirmed:
         return {"lock_keys": len(keys.likely)}
-    return {"lock_keys": len(keys.likely), "lock_grants": len(seen_tenures(table)[keys.likely[0]])}
+    tenures = seen_tenures(table)
+    # A lock service may list one lock under two keys, such as a queue and its only entry.
+    distinct = {tuple((one.since, one.until) for one in tenures[key]) for key in (*keys.likely, *keys.doubtful)}
+    return {"lock_keys": len(distinct), "lock_grants": len(tenures[keys.likely[0]])}
 
 
 def why_unchecked(result: Result) -> str | None:
     """Returns a clause that says why the work was not compared with the lock's owners, or None if there is no need."""
-    if "lock_keys" not in result.stats or "lock_grants" in result.stats:
+    if "lock_keys" not in result.stats or any(finding.code == WORK_WITHOUT_LOCK.code for finding in result.findings):
         return None
-    if any(finding.code == WORK_WITHOUT_LOCK.code for finding in result.findings):
-        return None
+    if "lock_grants" in result.stats:
+        return (
+            "several keys may be the lock, and holding any one of them counted"
+            if result.stats["lock_keys"] > 1
+            else None
+        )
     if result.stats["lock_keys"]:
         return "no key of the lock service changed hands together with the work"
     return "no key of the lock service showed who held the lock"
@@ -288,7 +295,10 @@ def _expired(phrases: Phrases) -> str:
     return f"The lock expired{how_often} while its holder, {phrases.servers}, was still working"
 
 
-_KNOWN_LOCK = Requirement(lambda _, result: "lock_grants" in result.stats, "the run did not show who held the lock")
+_KNOWN_LOCK = Requirement(
+    lambda _, result: "lock_grants" in result.stats and result.stats["lock_keys"] == 1,
+    "the run did not show who held the lock",
+)
 
 WORK_WITHOUT_LOCK = ViolationType(
     code="work-without-lock",

@@ -12,6 +12,9 @@ from onethrone.plugins.leases.experiments.protocols.interface import StoreReques
 from onethrone.plugins.leases.experiments.proxy import Breakage, RequestProxy, Route
 from onethrone.plugins.leases.nemesis.break_requests import BreakRequests
 
+NAMES_MAX = 20
+"""Maximum number of request types that an error lists."""
+
 type Evidence = dict[str, Any]
 
 
@@ -38,6 +41,7 @@ class CandidateFaults:
         self._before_reply, self._note_request = before_reply, on_request
         self.proxy = RequestProxy(process.host, route, self._on_request, self._on_reply)
         self.triggers: list[RequestTrigger] = []
+        self.request_names: set[str] = set()
         self._down: set[str] = set()
         self._paused: set[str] = set()
         self._refused: set[str] = set()
@@ -85,6 +89,8 @@ class CandidateFaults:
 
     def _on_request(self, request: StoreRequest) -> None:
         self._note_request(self.process.host.name, request)
+        if request.name and len(self.request_names) < NAMES_MAX:
+            self.request_names.add(request.name)
         for trigger in [each for each in self.triggers if each.name == request.name]:
             trigger.left -= 1
             if trigger.left == 0:

@@ -154,6 +154,7 @@ class CandidateProcess:
         """Writes the new lines of the log, which appeared after `since_ns`, and records the ops that they hold."""
         if not (lines := [masking.masked(line.decode()) for line in self._log.take_lines()]):
             return
+        offset = self._file.tell()
         self._file.write("".join(lines).encode())
         sources = []
         for position, line in enumerate(lines):
@@ -161,7 +162,7 @@ class CandidateProcess:
             indexes = [self._record(report) for report in self._parser.parse(line.removesuffix("\n"))]
             sources += [(position, index) for index in indexes if index is not None]
         host, path, now_ns = self.host.name, self._parser.path, time.monotonic_ns()
-        self._monitor.report_lines(LogBatch(host, path, self.line_count, len(lines), since_ns, now_ns, sources))
+        self._monitor.report_lines(LogBatch(host, path, offset, len(lines), since_ns, now_ns, sources))
         self.line_count += len(lines)
 
     def _record(self, report: ServerReport) -> int | None:

@@ -85,7 +85,8 @@ class NemesisLink:
         for host, trigger in triggers.items():
             self._candidates[host].triggers.remove(trigger)
         if not fired.done():
-            error = f"no {request_name} request was sent within {when.within_s:g} s"
+            names = sorted({name for host in triggers for name in self._candidates[host].request_names})
+            error = f"no {request_name} request was sent within {when.within_s:g} s; seen: {', '.join(names) or 'none'}"
             return {host: InjectorAnswer(ok=False, error=error, host=host) for host in requests}
         (host, began_ns), self.has_fired = fired.result(), True
         if when.after_ms:

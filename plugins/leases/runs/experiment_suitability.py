@@ -57,12 +57,13 @@ def fault_problem(fault: FaultSpec, roles: ClusterView) -> str | None:
     when = fault.when
     needs_lab = {
         fault.type: fault.type not in FAULT_TYPES,
-        f"the event {when and when.event!r}": when and not _awaits_request(fault),
         f"{fault.type} with {', '.join(fault.params)}": fault.type != BreakRequests.name and fault.params,
         f"the shape {fault.shape}": fault.shape not in ("", "isolate"),
     }
     if what := next((what for what, applies in needs_lab.items() if applies), None):
         return f"{what} needs a lab"
+    if when and not _awaits_request(fault):
+        return f'without a lab, the only events are requests, such as "{REQUEST_EVENT}GET", and not {when.event!r}'
     if when and (fault.targets != REPORTER or when.blocks):
         return f'a fault at a request needs targets = "{REPORTER}", and cannot have `blocks`'
     targets = (when.server or "candidates") if when else fault.targets

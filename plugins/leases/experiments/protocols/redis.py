@@ -92,6 +92,8 @@ def _name(command: str, arguments: list[bytes]) -> str:
         return request_name("EVAL", arguments[0][:4].decode(errors="replace").lower())
     if command in {"FCALL", "FCALL_RO"}:
         return request_name("FCALL", arguments[0].decode(errors="replace"))
+    if command == "SET" and b"NX" in map(bytes.upper, arguments[2:]):  # or heartbeats would hide the attempts to lock
+        return "SET NX"
     return command
 
 

@@ -343,13 +343,44 @@ def test_the_heartbeat_of_a_restarted_candidate_is_not_confirmed_by_a_rivals_tak
     assert (result.valid, "lock_grants" in result.stats) == (True, False)
 
 
+def test_a_heartbeat_does_not_hide_a_lock_that_changes_hands_soon_after_the_start():
+    builder = LockHistoryBuilder()
+    builder.holds("n4", 0.5, key="heartbeat")
+    builder.leads("n3", 1, 3)
+    builder.kill("n4", 2, 9.5)
+    builder.holds("n2", 3.9, 6, "released")
+    builder.works("n2", 4, 5.8, lead=True)
+    builder.report_work("n2", 7, 1.2)
+    assert outcome(builder, 10) == [(WITHOUT_LOCK, "n2")]
+
+
+def test_a_timestamp_that_several_turns_share_is_not_the_lock():
+    builder = LockHistoryBuilder()
+    builder.kill("n4", 1.5, 40.8)
+    for turn in range(40):
+        builder.works(("n2", "n3")[turn % 2], 1 + turn, 1.6 + turn, lead=True)
+    for number in range(12):
+        builder.change(0.9 + 3 * number, "heartbeat", f"time {number}", "n4")
+    builder.change(37, "heartbeat", None, "n4", True)
+    result = check(builder, 41)
+    assert (result.findings, "lock_grants" in result.stats) == ([], False)
+
+
+def test_the_summary_says_when_another_key_may_explain_work(tmp_path):
+    builder = ends("released", 49)
+    builder.holds("n4", 0.95, 26, "expired", key="status")
+    builder.holds("n2", 29.95, 52, "expired", key="status")
+    assert "several keys" in wording(builder.finish(100).check(tmp_path)).untested[0][1]
+    assert not wording(ends("released", 49).finish(100).check(tmp_path)).untested
+
+
 def test_the_summary_says_when_only_overlaps_were_checked(tmp_path):
     unconfirmed = LockHistoryBuilder()
     unconfirmed.leads("n2", 1, 99)
     verdict = unconfirmed.finish(100).check(tmp_path)
-    assert "Only overlaps" in verdict.summary
+    assert "may have gone unnoticed" in verdict.summary
     assert "work without the lock" in wording(verdict).untested[0][1]
-    assert "Only overlaps" not in ends("released", 49).finish(100).check(tmp_path).summary
+    assert "may have gone unnoticed" not in ends("released", 49).finish(100).check(tmp_path).summary
 
 
 def quick_turns(how="released", **terms):

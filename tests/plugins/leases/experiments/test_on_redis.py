@@ -12,6 +12,7 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.plan import trust
+from onethrone.harness.results import log_index
 from onethrone.harness.runs import options
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone, until
 
@@ -22,11 +23,11 @@ LEASE_S = 1.5
 LATE_WIN = """fault = [
   { type = "kill", targets = "candidates", at = 0.1, for = 2 },
   { type = "break-requests", how = "delay-reply", count = 1, targets = "reporter", at = 2, for = 2.5,
-    when = { event = "request SET", within_s = 4 } },
+    when = { event = "request SET NX", within_s = 4 } },
 ]"""
 FAILED_ATTEMPT = """fault = [
   { id = "hit", type = "break-requests", how = "error", count = 1, targets = "reporter", at = 0.1, for = 0.2,
-    when = { event = "request SET", server = "waiting", within_s = 2 } },
+    when = { event = "request SET NX", server = "waiting", within_s = 2 } },
   { type = "kill", targets = "candidates except @hit", after = "converged" },
 ]"""
 
@@ -42,12 +43,15 @@ def test_a_late_reply_shows_a_lease_that_is_counted_from_the_reply(tmp_path):
 
     assert result.returncode == 1, result.stdout + result.stderr
     assert check(latest_run(tmp_path)).violated == ["mutual-exclusion"]
-    assert "sends its SET request, one reply to" in onethrone("report", latest_run(tmp_path), "--to", "md").stdout
+    assert "sends its SET NX request, one reply to" in onethrone("report", latest_run(tmp_path), "--to", "md").stdout
 
 
 def test_a_correct_program_survives_that_reply(tmp_path):
     assert_passed_unless_starved(run(tmp_path, "correct", LATE_WIN), tmp_path)
     changes = [op.value["changes"] for op in read(latest_run(tmp_path)) if op.f == "locks" and "changes" in op.value]
+    log = (latest_run(tmp_path) / "n2/server.log").read_bytes()
+    offsets = [batch.offset for batch in log_index.read(latest_run(tmp_path)) if batch.host == "n2" and batch.offset]
+    assert {log[offset - 1 : offset] for offset in offsets} == {b"\n"}
     assert len({change["lock"] for change in changes} - {None}) >= 3
 
 
@@ -65,6 +69,13 @@ def test_a_waiter_that_gave_up_after_an_error_misses_its_turn(tmp_path):
 
     assert result.returncode == 1, result.stdout + result.stderr
     assert check(latest_run(tmp_path)).violated == ["failover"]
+
+
+def test_a_request_that_never_comes_is_inconclusive_and_the_result_lists_the_others(tmp_path):
+    result = run(tmp_path, "correct", FAILED_ATTEMPT.replace("SET NX", "SETT").replace("within_s = 2", "within_s = 1"))
+
+    assert result.returncode == 2
+    assert "seen: SET NX" in result.stdout
 
 
 def test_a_fault_that_needs_a_lab_cannot_join_a_fault_at_a_request(tmp_path):
