@@ -6,9 +6,13 @@ import importlib.util
 
 import pytest
 
+from onethrone.harness.campaign.analysis import results
+from onethrone.harness.campaign.jobs.outcome import JobOutcome
+from onethrone.harness.campaign.outputs import terminal
 from onethrone.harness.campaign.planning import experiments, job_plan, time_limits
 from onethrone.harness.campaign.planning.fast_targets import with_fast_variants
-from onethrone.harness.campaign.planning.plan import CampaignPlan, from_document
+from onethrone.harness.campaign.planning.plan import CampaignPlan, Target, from_document
+from tests.support.campaign_folders import counted_campaign
 from tests.support.paths import ROOT
 
 SYSTEM = str(ROOT / "examples/leases/etcdctl.toml")
@@ -58,3 +62,10 @@ def test_a_short_campaign_keeps_the_normal_timeouts_for_its_experiments() -> Non
     plan, _ = with_fast_variants(plan_with(length="1m", hosts={"jobs": 1}), None)
     assert [target.name for target in plan.targets] == ["lock-fast", "lock"]
     time_limits.refuse_if_too_short(plan)
+
+
+@pytest.mark.parametrize("tested", [["overlap"], ["overlap", "lock-not-renewed"]])
+def test_a_campaign_says_if_no_run_identified_the_lock(tested: list[str], tmp_path) -> None:
+    runs = [("lock", JobOutcome("passed", tested_codes=codes)) for codes in (["overlap"], tested)]
+    folder = counted_campaign(tmp_path / "campaign", (Target(name="lock", system=SYSTEM),), *runs)
+    assert ("work without the lock" in terminal.result(results.read(folder))) == (len(tested) == 1)
