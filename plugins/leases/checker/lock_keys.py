@@ -26,7 +26,7 @@ from onethrone.plugins.leases.checker.candidates import lease_of
 from onethrone.plugins.leases.checker.leaderships import usual_pace_ns
 from onethrone.plugins.leases.checker.run_part import candidates_of
 from onethrone.plugins.leases.checker.tenures import LockTenure, first_work, last_work, seen_tenures
-from onethrone.plugins.leases.checker.unowned_work import START_NS, starts_promptly, unowned_work
+from onethrone.plugins.leases.checker.unowned_work import START_NS, disturbed, starts_promptly, unowned_work
 
 SHARED_MIN, SHARED_SHARE = 3, 1 / 3
 """How many of a key's tenures must have had several workers to doubt the key. A bug causes that only now and then."""
@@ -145,13 +145,24 @@ def _shows_owner(table: Table, key: str) -> bool:
         host = hosts[0] if len(hosts) == 1 else winner(table, tenure)
         if host and host_by_name.setdefault(tenure.owner, host) != host:
             return False
-    for old, new in pairwise(tenures):
-        hosts = workers(table, old)
-        if new.follows_rival and not old.has_expired and len(hosts) == 1 and hosts == workers(table, new):
-            return False
+    if any(_is_rewritten(table, old, new) for old, new in pairwise(tenures)):
+        return False
     counts = [_certain_workers(table, tenure) for tenure in tenures]
     shared = sum(count > 1 for count in counts)
     return shared < max(SHARED_MIN, SHARED_SHARE * sum(count > 0 for count in counts))
+
+
+def _is_rewritten(table: Table, old: LockTenure, new: LockTenure) -> bool:
+    """Returns True if a key got a new name under one working candidate, which had no reason to have won it again."""
+    hosts = workers(table, old)
+    if not new.follows_rival or old.has_expired or len(hosts) != 1 or hosts != workers(table, new):
+        return False
+    host, near_ns = hosts[0], START_NS + usual_pace_ns(table)
+    worked_before = last_work(table, host, new.since - near_ns, new.since)
+    if not (worked_before and first_work(table, host, new.seen_at, new.seen_at + near_ns)):
+        return False
+    may_have_lost = disturbed(table, host).touches(old.lasted - lease_of(table).duration_ns, new.seen_at)
+    return not (may_have_lost or _has_op(table, host, "lead", new.since, new.until))
 
 
 def _certain_workers(table: Table, tenure: LockTenure) -> int:

@@ -354,6 +354,18 @@ def test_a_heartbeat_does_not_hide_a_lock_that_changes_hands_soon_after_the_star
     assert outcome(builder, 10) == [(WITHOUT_LOCK, "n2")]
 
 
+@pytest.mark.parametrize(("cause", "is_known"), [("lead", True), ("fault", True), ("nothing", False)])
+def test_a_holder_may_get_a_new_name_by_winning_again(cause, is_known):
+    builder = confirmed()
+    builder.change(29.9, "leader", "first session", "n2")
+    builder.works("n2", 30, 49, lead=True)
+    if cause == "fault":
+        builder.isolate("n2", 49.1, 49.9)
+    builder.change(50, "leader", "second session", "n2")
+    builder.works("n2", 50.1, 99, lead=cause == "lead")
+    assert ("lock_grants" in check(builder).stats) == is_known
+
+
 def test_a_timestamp_that_several_turns_share_is_not_the_lock():
     builder = LockHistoryBuilder()
     builder.kill("n4", 1.5, 40.8)
