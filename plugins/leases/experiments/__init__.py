@@ -16,7 +16,7 @@ all hosts and proxies of an experiment. It is process 1 of a PID namespace, so n
 waits for one like for any event. The proxy holds the request back until the fault is in place:
 
     { type = "break-requests", how = "lose-reply", count = 1, targets = "reporter",
-      when = { event = "request SET", server = "working", nth = 2 } }
+      when = { event = "request SET NX", server = "waiting", nth = 2 } }
 
 A schedule that needs the proxy always runs this way, also in `run --schedule`, `shrink` and `bisect`. It can kill,
 stop, pause and refuse candidates. Every other fault needs a lab.

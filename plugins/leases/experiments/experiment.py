@@ -221,7 +221,7 @@ class _Experiment:
         connection = self._store.host.socket()
         try:
             await asyncio.get_running_loop().sock_connect(connection, self._endpoint)
-        except BaseException:
+        except BaseException:  # a timeout cancels the attempt, which must not leak the socket
             connection.close()
             raise
         return await asyncio.open_connection(sock=connection, **options)

@@ -33,9 +33,6 @@ class CommandLookup(Lookup):
             raise TooManyKeys("`lock_owners` printed more than %d locks" % KEYS_MAX)
         return owners
 
-    def close(self) -> None:
-        """Does nothing, because there is no connection."""
-
     def _run(self) -> bytes:
         result = subprocess.run(self._argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
         if result.returncode != 0:

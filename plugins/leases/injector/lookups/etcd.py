@@ -7,7 +7,7 @@ import base64
 import json
 from typing import Any
 
-from onethrone.plugins.leases.injector.lookups.interface import KEYS_MAX, Lookup, Owner, Streams, TooManyKeys
+from onethrone.plugins.leases.injector.lookups.interface import KEYS_MAX, Lookup, Owner, TooManyKeys
 
 ALL_KEYS_MAX = 1000
 """Maximum number of keys, with or without a lease."""
@@ -25,8 +25,6 @@ class EtcdLookup(Lookup):
     The key of a queue ends with its slash, as in "/locks/". An owner is a lease and the revision that created the key.
     """
 
-    _streams: Streams | None = None
-
     async def owners(self) -> dict[str, Owner]:
         if self._streams is None:
             self._streams = await self.connect()
@@ -39,11 +37,6 @@ class EtcdLookup(Lookup):
             return _owners(json.loads(body))
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise OSError(f"cannot read the reply of etcd: {error!r}") from error
-
-    def close(self) -> None:
-        if self._streams is not None:
-            self._streams[1].close()
-            self._streams = None
 
 
 def _owners(reply: dict[str, Any]) -> dict[str, Owner]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Mapping
 from typing import Callable, NamedTuple
 
@@ -31,7 +32,7 @@ class TooManyKeys(Exception):
     """The lock service has too many keys to list them before each reply."""
 
 
-class Lookup:
+class Lookup(ABC):
     """Lists everything on a server that may be a lock. It only reads, and knows no library.
 
     Args:
@@ -39,10 +40,13 @@ class Lookup:
         environment: The variables of a candidate, which have the login if the server needs one.
     """
 
+    _streams: Streams | None = None
+
     def __init__(self, connect: Connect, environment: Mapping[str, str]) -> None:
         self.connect = connect
         self.environment = environment
 
+    @abstractmethod
     async def owners(self) -> dict[str, Owner]:
         """Returns the owner of each lock that is held now, by its key. Calls never overlap.
 
@@ -52,8 +56,9 @@ class Lookup:
             OSError, EOFError: The server did not answer, or answered with an error.
             TooManyKeys: There are more than `KEYS_MAX` locks, or too many other keys to find them quickly.
         """
-        raise NotImplementedError
 
     def close(self) -> None:
         """Closes the connection, if there is one."""
-        raise NotImplementedError
+        if self._streams is not None:
+            self._streams[1].close()
+            self._streams = None

@@ -44,8 +44,6 @@ class PostgresLookup(Lookup):
     A lock in another database than PGDATABASE has a prefix, as in "jobs:advisory 42".
     """
 
-    _streams: Streams | None = None
-
     async def owners(self) -> dict[str, Owner]:
         reader, writer = self._streams or await self._log_in()
         writer.write(encode_query(_QUERY))
@@ -56,11 +54,6 @@ class PostgresLookup(Lookup):
             return {key: Owner(name) for key, name in map(_columns, rows)}
         except (ValueError, struct.error) as error:
             raise OSError(f"cannot read the reply of PostgreSQL: {error}") from error
-
-    def close(self) -> None:
-        if self._streams is not None:
-            self._streams[1].close()
-            self._streams = None
 
     async def _log_in(self) -> Streams:
         reader, writer = self._streams = await self.connect()

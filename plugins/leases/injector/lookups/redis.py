@@ -65,8 +65,6 @@ _QUERY = encode_command("EVAL", _SCRIPT, "0", str(ALL_KEYS_MAX), str(KEYS_MAX))
 class RedisLookup(Lookup):
     """Lists the keys with a TTL. A key outside database 0 has a prefix, as in "db3:lock"."""
 
-    _streams: Streams | None = None
-
     async def owners(self) -> dict[str, Owner]:
         try:
             reader, writer = self._streams or await self._log_in()
@@ -74,11 +72,6 @@ class RedisLookup(Lookup):
             return await _read_owners(reader)
         except ValueError as error:
             raise OSError(f"cannot read the reply of Redis: {error}") from error
-
-    def close(self) -> None:
-        if self._streams is not None:
-            self._streams[1].close()
-            self._streams = None
 
     async def _log_in(self) -> Streams:
         """Connects, and sends the password in REDIS_URL if there is one."""

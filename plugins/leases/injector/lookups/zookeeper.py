@@ -38,7 +38,6 @@ class ZooKeeperLookup(Lookup):
     lookup asks for all nodes of the previous lookup at once, and needs further round trips only for new nodes.
     """
 
-    _streams: Streams | None = None
     _known_paths: tuple[str, ...] = ("/",)
 
     async def owners(self) -> dict[str, Owner]:
