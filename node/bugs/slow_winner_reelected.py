@@ -17,9 +17,9 @@ GUARANTEE = "gray-failures"
 class SlowWinnerReelected(Server):
     """A server with the planted bug `slow-winner-reelected`."""
 
-    def has_failed_to_join(self, learning: LearnerState) -> bool:
+    def has_waited_in_vain(self, learning: LearnerState) -> bool:
         """Returns True only if the leader could not even be reached."""
-        return not learning.connected and super().has_failed_to_join(learning)
+        return not learning.connected and super().has_waited_in_vain(learning)
 
     def on_disk_busy(self, since: int) -> None:
         """Does nothing until the write is done."""

@@ -14,15 +14,17 @@ server leaves the election: LEADING if the proposal is itself, else FOLLOWING (o
 3.  A server that receives nothing resends its vote after 200, 400, 800 ... ms, up to maxNotificationInterval.  Any new
     vote resets the interval to 200 ms.
 4.  Observers and other non-voters receive our vote when they ask, and do not count.
-5.  A voter that has waited in vain to join the winner *sets it aside*: in the next elections, it adopts no vote for
-    that candidate.  Otherwise a majority could elect the same server forever, although it cannot reach that server, or
-    the server's disk is too slow to store an epoch.  The voter also skips one round.  Those who missed the attempt, for
-    example by restarting, see that and set its leader aside too.  A candidate that we need for a quorum is not set
-    aside, and we still join any leader that a quorum follows.
-6.  A server takes its candidates back once it has served clients, or has won an election itself.
-7.  It also does so when setting them aside has not helped: an election stays undecided for longer than any voter waits
-    for a winner, or another attempt fails and adds no candidate.  The voters may then disagree on who is set aside.  So
-    the server skips to the next round that is a multiple of 100, and each server that joins that round takes its
+5.  A voter that has waited in vain for its leader, or has lost it twice in a short time, *sets it aside*: in the next
+    elections, it adopts no vote for that candidate.  Otherwise a majority could elect the same server forever, although
+    it cannot reach that server, their links lose packets, or the server's disk is too slow to store an epoch.  The
+    voter also skips one round.  The others see that and set its leader aside too.  A candidate that we need for a
+    quorum is not set aside.
+6.  We still join a leader that a quorum follows.  After the second loss we wait first, because followers that come
+    back at once could keep a leader in its role that never has a quorum for long enough to commit a write.
+7.  A server takes its candidates back once it has served clients, or has won an election itself.
+8.  It also does so when setting them aside has not helped: an election stays undecided for longer than any voter waits
+    for a winner, or the next winner fails and cannot be set aside.  The voters may then disagree on who is set aside.
+    So the server skips to the next round that is a multiple of 100, and each server that joins that round takes its
     candidates back too.  All then elect the same winner, and join it or set it aside together.  If each took its
     candidates back in its own time, they could take turns at failing forever.
 
@@ -56,6 +58,8 @@ MAX_ROUND = 1 << 62
 """Votes of higher rounds are ignored.  A server that reaches this round stays in it, and elections still work."""
 SET_ASIDE_MARGIN_MS = 500
 """Time for a candidate to return before an election ends, and for its supporters' own final wait."""
+REPEATED_LOSS_INIT_LIMITS = 2
+"""Two losses of one leader are a pattern if less than this many initLimits lie between them."""
 FRESH_START_ROUNDS = 100
 """A server takes back the candidates that it has set aside when it joins a round past a multiple of this."""
 NOTIFICATION_VERSION = 2
@@ -92,7 +96,11 @@ class ElectionLayer(ConnectionLayer):
         self.finalize_at: Optional[int] = None
         self.interval = 0
         self.set_aside: Set[int] = set()
-        """The candidates that we have failed to join, and do not vote for."""
+        """The candidates that have failed as our leader, and that we do not vote for."""
+        self.lost_leader: Optional[int] = None
+        self.lost_leader_at = 0
+        self.waits_before_joining = False
+        """Whether we stay away from a leader that is set aside, until the timer `set-aside` fires."""
         self.heard_from = {self.sid}
         """This server, and the voters that have sent us a notification since the last election began."""
 
@@ -110,7 +118,7 @@ class ElectionLayer(ConnectionLayer):
 
     def look_for_leader(self, reason: str, evidence: Optional[Dict[str, Any]] = None) -> None:
         """Becomes LOOKING and starts a new election round, voting for ourselves (lookForLeader)."""
-        if self.phase == BROADCAST or self.role == LEADING:
+        if self.role == LEADING:
             self.set_aside = set()
         self.start_set_aside_timer()
         self.heard_from = {self.sid}
@@ -188,15 +196,23 @@ class ElectionLayer(ConnectionLayer):
         """Returns True if `vote` beats our `current` vote, and its candidate is not set aside."""
         return vote.leader not in self.set_aside and self.is_better_vote(vote, current)
 
-    # ---- candidates that we have failed to join --------------------------------------------------------------------
+    # ---- candidates that have failed as our leader -----------------------------------------------------------------
 
-    def on_join_failed(self, leader: int) -> None:
-        """Sets aside the winner that we are giving up on, or takes all candidates back if that would change nothing."""
-        before = self.set_aside
+    def on_leaving(self, leader: int, has_waited_in_vain: bool) -> None:
+        """Sets aside the leader that we are leaving if it has failed us. If we need it, takes all candidates back."""
+        is_recent = self.now - self.lost_leader_at < REPEATED_LOSS_INIT_LIMITS * self.init_limit
+        is_repeated = leader == self.lost_leader and is_recent
+        self.lost_leader, self.lost_leader_at = leader, self.now
+        self.waits_before_joining = is_repeated
+        has_served = self.phase == BROADCAST
+        if has_served:
+            self.set_aside = set()
+        if not has_waited_in_vain and not (has_served and is_repeated):
+            return
         self.set_candidate_aside(leader)
-        if self.set_aside != before:
-            self.round += 1  # tells the voters that missed the attempt
-        elif before:
+        if leader in self.set_aside:
+            self.round += 1  # tells the other voters
+        elif self.set_aside:
             self.take_candidates_back()
 
     def set_candidate_aside(self, candidate: int) -> None:
@@ -204,7 +220,7 @@ class ElectionLayer(ConnectionLayer):
         candidates = self.set_aside | {candidate}
         if self.is_voter and candidate not in self.set_aside and self.is_quorum(self.heard_from - candidates):
             self.reached("candidate-set-aside")
-            self.log("INFO", "Not voting for server %d for now, since an attempt to join it has failed" % candidate)
+            self.log("INFO", "Not voting for server %d for now, since it has failed as a leader" % candidate)
             self.set_aside = candidates
 
     def start_set_aside_timer(self) -> None:
@@ -213,7 +229,7 @@ class ElectionLayer(ConnectionLayer):
             self.set_timer("set-aside", self.now + self.init_limit + SET_ASIDE_MARGIN_MS * MS)
 
     def on_follower_gave_up(self, leader: int) -> None:
-        """Sets aside a winner that another voter has failed to join, and votes for the next best if we voted for it."""
+        """Sets aside a leader that another voter has given up on, and votes for the next best if we voted for it."""
         if leader != self.sid:
             self.set_candidate_aside(leader)
             self.start_set_aside_timer()
@@ -228,10 +244,17 @@ class ElectionLayer(ConnectionLayer):
         self.propose(best)
 
     def on_set_aside_timer(self) -> None:
-        """Starts a new election with all candidates, since this one is stuck without those that are set aside."""
+        """Joins the leader that we have stayed away from, or else starts a new election with all candidates."""
         if self.finalize_at is not None:  # the election is about to end without them
             self.set_timer("set-aside", self.now + FINALIZE_WAIT_MS * MS)
             return
+        self.waits_before_joining = False
+        for ballot in self.outofelection.values():
+            if self.is_settled(self.outofelection, ballot):
+                self.reached("joined-after-waiting")
+                self.round = ballot.round
+                self.join(self.outofelection, ballot)
+                return
         self.take_candidates_back()
         self.look_for_leader("no quorum agrees without the candidates that we set aside")
 
@@ -305,6 +328,8 @@ class ElectionLayer(ConnectionLayer):
             return
         if former is not None and former.state == FOLLOWING and n.round == former.round + 2:  # it skipped a round
             self.on_follower_gave_up(former.leader)
+        elif n.round == self.vote.round + 2 and n.leader != self.vote.leader:  # it skipped the one after our last
+            self.on_follower_gave_up(self.vote.leader)
         vote = Vote(n.leader, n.zxid, n.round, n.peer_epoch)
         if n.round > self.round:
             self.reached("round-jump")
@@ -404,7 +429,9 @@ class ElectionLayer(ConnectionLayer):
         return n.state == LEADING and n.leader == sid and same_vote(ballot_of(n, 0), self.own_ballot())
 
     def is_settled(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:
-        """Returns True if a quorum of `votes` agrees with `reference`, and its leader confirms that it leads."""
+        """Returns True if a quorum of `votes` agrees with `reference`, and its leader leads and may be joined."""
+        if self.waits_before_joining and reference.leader in self.set_aside:
+            return False
         return self.is_quorum(self.supporters(votes, reference)) and self.leader_confirms(votes, reference)
 
     def leader_confirms(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:

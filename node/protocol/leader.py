@@ -735,7 +735,7 @@ class LeaderLayer(LearnerLayer):
         return oldest_sent_at + self.sync_limit <= self.now
 
     def check_quorum(self, leading: LeaderState) -> None:
-        """Steps down if the connected voters are no longer a quorum."""
+        """Steps down if the synchronized voters are no longer a quorum."""
         synced = self.synced_servers(leading)
         if not self.still_leads(synced):
             self.reached("quorum-lost-while-leading")
@@ -747,8 +747,12 @@ class LeaderLayer(LearnerLayer):
         return self.is_quorum(synced)
 
     def synced_servers(self, leading: LeaderState) -> Set[int]:
-        """Returns the sids of this server and of all voters that are connected as learners."""
-        return {self.sid} | {h.sid for h in leading.handlers.values() if h.sid in self.voters}
+        """Returns the sids of this server and of all voters that have acknowledged NEWLEADER.
+
+        ZooKeeper also counts those in their handshake. On lossy links, some always are, and no write is committed.
+        """
+        synced = (handler.sid for handler in leading.handlers.values() if handler.waits_for == SYNCED)
+        return {self.sid} | {sid for sid in synced if sid in self.voters}
 
     # ---- the end ---------------------------------------------------------------------------------------------------
 

@@ -19,8 +19,8 @@ The learner's packets to its leader, with what must be on disk before each is se
     disk, not even between two writes.
 4.  Nothing is applied to the tree before UPTODATE.
 5.  A learner leaves a silent leader: after initLimit ticks until NEWLEADER, after syncLimit ticks from then on.  It
-    leaves at once when the connection is lost.  Then the server is LOOKING again.  If it has waited in vain, it sets
-    that leader aside for the next election (`election.py`).
+    leaves at once when the connection is lost.  Then the server is LOOKING again.  It may set that leader aside for
+    the next election (`election.py`).
 
 Observers do the same with OBSERVERINFO, and get INFORM where followers get PROPOSAL and COMMIT.
 
@@ -199,17 +199,18 @@ class LearnerLayer(TransactionLayer):
         self.learning = None
         for timer in ("leader-silent", "leader-retry"):
             self.set_timer(timer, None)
-        if self.has_failed_to_join(learning):
-            self.on_join_failed(learning.leader)
+        self.on_leaving(learning.leader, self.has_waited_in_vain(learning))
         self.look_for_leader(reason)
 
-    def has_failed_to_join(self, learning: LearnerState) -> bool:
-        """Returns True if we are leaving a leader under which we never served, after waiting for it.
+    def has_waited_in_vain(self, learning: LearnerState) -> bool:
+        """Returns True if the leader has fallen silent, or if we have waited for it and never got to serve.
 
         A failure that comes at once, such as a reset connection, says little about the leader and is cheap to retry.
         """
+        if self.phase == BROADCAST:
+            return self.now - learning.last_received_at >= learning.read_limit
         shortest_timeout = min(self.init_limit, CONNECT_BUDGET_MS * MS)
-        return self.phase != BROADCAST and self.now - learning.started_at >= shortest_timeout // 2
+        return self.now - learning.started_at >= shortest_timeout // 2
 
     def send_to_leader(self, kind: int, zxid: int, data: Optional[bytes] = None) -> None:
         """Sends a quorum packet of type `kind` to the leader."""

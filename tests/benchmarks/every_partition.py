@@ -1,6 +1,6 @@
-"""Simulates the built-in server under every partition that leaves a fully connected majority, and with a slow disk.
+"""Simulates the built-in server under every partition that leaves a connected majority, lossy links and slow disks.
 
-    python -m tests.benchmarks.every_partition                 all three groups, in about ten minutes
+    python -m tests.benchmarks.every_partition                 all four groups, in about ten minutes
     python -m tests.benchmarks.every_partition slow-disk       one group
 
 It prints each case that does not pass, and exits with 1 if there is any. `tests/harness/simulator/test_convergence.py`
@@ -28,6 +28,7 @@ START_S = 1.0
 LENGTH_S = 15.0
 """Well beyond the failover deadline of 9 s, also after a restart."""
 ONE_WAY_SAMPLE = 1000
+LOSSY_SAMPLE = 2000
 DELAY_STEP_MS = 50
 
 Link = tuple[int, int]
@@ -42,7 +43,7 @@ class Case(NamedTuple):
     seed: int = 0
 
     def __str__(self):
-        faults = "; ".join(f"{f.type} {f.shape or f.params.get('delay_ms', '')} {f.targets}" for f in self.faults)
+        faults = "; ".join(f"{f.type} {f.shape or ''} {f.params or ''} {f.targets}" for f in self.faults)
         return f"{self.servers} servers, n{self.leader} leads, seed {self.seed}: {faults}"
 
     def run(self, server_class=Server) -> SimulatedRun:
@@ -125,7 +126,16 @@ def slow_disk() -> Iterator[Case]:
             yield Case(servers, 1, (slow, restart("leader")))
 
 
-GROUPS = {"two-way": two_way, "one-way": one_way, "slow-disk": slow_disk}
+def lossy() -> Iterator[Case]:
+    """All links of the leader lose packets: too many for steady work, and too few for a clean failover."""
+    rng = random.Random(0)
+    for _ in range(LOSSY_SAMPLE):
+        servers, params = rng.choice(SIZES), {"percent": rng.randint(15, 45)}
+        loss = FaultSpec("loss", "loss", START_S, LENGTH_S, "leader", "isolate", params=params)
+        yield Case(servers, rng.randint(1, servers), (loss,))
+
+
+GROUPS = {"two-way": two_way, "one-way": one_way, "lossy": lossy, "slow-disk": slow_disk}
 
 
 def cases(group: str) -> list[Case]:

@@ -50,6 +50,14 @@ def test_a_leader_whose_followers_fell_silent_steps_down_within_sync_limit_and_a
     assert probe.reports()[-1]["evidence"] == {"synced": [3]}
 
 
+def test_a_follower_in_its_handshake_is_no_part_of_the_quorum() -> None:
+    probe, conn = serving()
+    probe.lose(conn)
+    probe.ack_epoch(probe.learner(1, accepted=1), -1)
+    probe.advance(500)
+    assert probe.server.role == LOOKING
+
+
 def test_the_quorum_is_counted_once_a_tick() -> None:
     """Section 5.8: who comes again between two counts was never missed."""
     probe, conn = serving()

@@ -1,4 +1,4 @@
-"""A server does not vote again for a winner that it has failed to join (rules 5 to 7 in `election.py`)."""
+"""A server does not vote again for a leader that has failed it (rules 5 to 8 in `election.py`)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from onethrone.node import bugs
 from onethrone.node.protocol.election import FRESH_START_ROUNDS
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
-from onethrone.node.wire.messages import DIFF, FOLLOWING, LEADERINFO, LEADING, LOOKING, NEWLEADER, UPTODATE
-from tests.node.following import following
+from onethrone.node.wire.messages import DIFF, FOLLOWING, LEADERINFO, LEADING, LOOKING, NEWLEADER, PING, UPTODATE
+from tests.node.following import following, serving
 from tests.node.guarantees import Violated
 from tests.node.probe import Probe, durable, z
 from tests.node.world import established
@@ -58,16 +58,60 @@ def test_a_candidate_that_a_quorum_needs_is_not_set_aside() -> None:
     assert (probe.server.round, probe.server.proposal.leader) == (2, 3)
 
 
-def test_a_candidate_that_a_quorum_follows_is_joined_and_taken_back_by_serving() -> None:
-    probe = gave_up_on_3()
-    conn = probe.follow(3, round=3)
+def serve_again(probe: Probe, round_: int, for_ms: int) -> int:
+    """Joins server 3, which a quorum follows, and serves for a while. Returns the connection."""
+    conn = probe.follow(3, round=round_)
     probe.packet(conn, LEADERINFO, z(1, 0), packets.encode_int32(0x10000))
     for kind, zxid in ((DIFF, 0), (NEWLEADER, z(1, 0)), (UPTODATE, -1)):
         probe.packet(conn, kind, zxid)
+    for _ in range(for_ms // 500):
+        probe.advance(500)
+        probe.packet(conn, PING)
     assert probe.server.serving
-    probe.lose(conn)
+    return conn
+
+
+def test_a_candidate_that_a_quorum_follows_is_joined_and_taken_back_by_serving() -> None:
+    probe = gave_up_on_3()
+    probe.lose(serve_again(probe, 3, 2 * INIT_LIMIT_MS))
     probe.vote(3, LOOKING, 3, round=4, epoch=1)
     assert probe.server.proposal.leader == 3
+
+
+def test_a_leader_that_falls_silent_gets_no_vote_but_is_joined_at_once() -> None:
+    probe, _ = serving()
+    probe.advance(1000)
+    probe.vote(3, LOOKING, 3, round=3, epoch=1)
+    assert probe.server.proposal.leader == 1
+    serve_again(probe, 1, 0)
+
+
+def test_a_leader_that_is_lost_twice_is_joined_only_after_a_wait() -> None:
+    probe, conn = serving()
+    probe.lose(conn)
+    probe.lose(serve_again(probe, 1, 500))
+    probe.vote(2, FOLLOWING, 3, epoch=1)
+    probe.vote(3, LEADING, 3, epoch=1)
+    probe.advance(INIT_LIMIT_MS + 499)
+    assert probe.server.role == LOOKING
+    probe.advance(1)
+    assert (probe.server.role, probe.server.vote.leader) == (FOLLOWING, 3)
+
+
+def test_failing_again_to_join_a_leader_that_is_set_aside_does_not_take_it_back() -> None:
+    probe = gave_up_on_3()
+    probe.follow(3, round=3)
+    probe.advance(INIT_LIMIT_MS)
+    assert (probe.server.round, probe.server.set_aside) == (5, {3})
+
+
+@pytest.mark.parametrize(("next_round", "voted_for"), [(2, 3), (3, 2)])
+def test_a_follower_learns_from_another_that_skips_a_round(next_round: int, voted_for: int) -> None:
+    probe, conn = serving()
+    probe.lose(conn)
+    probe.vote(2, LOOKING, 2, round=next_round, epoch=1)
+    probe.vote(3, LOOKING, 3, round=next_round, epoch=1)
+    assert probe.server.proposal.leader == voted_for
 
 
 def test_an_election_that_is_stuck_starts_afresh_in_a_round_that_the_others_recognize() -> None:
