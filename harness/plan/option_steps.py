@@ -78,6 +78,13 @@ class OptionSteps:
         """Returns the valid plan with any last change, and notices about what may surprise the user."""
         return plan, []
 
+    def try_speedup(self, plan: Plan, *, needs_proof: bool) -> str | None:
+        """Returns why the system cannot run with the plan's speedup after all, or None. It may start the system.
+
+        `needs_proof` is False if the user asked for the speedup, and so gets the benefit of any doubt.
+        """
+        return None
+
 
 PLANNING: ExtensionPoint[Planning[object, OptionSteps, object, object, object]] = ExtensionPoint("planning")
 
@@ -147,6 +154,17 @@ def finished(plan: Plan, request: PlanRequest) -> tuple[Plan, list[Text]]:
         plan, more = steps.finished(plan, request)
         notices += more
     return plan, notices
+
+
+def try_speedup(plan: Plan, *, needs_proof: bool) -> str | None:
+    """Returns the first reason of any `OptionSteps.try_speedup`, or None."""
+    return next(filter(None, (steps.try_speedup(plan, needs_proof=needs_proof) for steps in steps_for({}, plan))), None)
+
+
+def require_speedup(plan: Plan) -> None:
+    """Raises UsageError if a trial shows that the system does not follow the speedup that the user asked for."""
+    if why := try_speedup(plan, needs_proof=False):
+        raise UsageError(why, where=Option("speedup"), remedy="Use a speedup of 1.")
 
 
 def refuse_unused(plan: HasParts, options: OptionValues) -> None:

@@ -112,6 +112,8 @@ def plan_of(
         plan = with_consent(plan, options)
         if source.plan_file and provenance.in_run(source.plan_file):
             notices += original_system.notices(plan)
+        if options.get("speedup"):
+            option_steps.require_speedup(plan)
     plan, of_plugins = option_steps.finished(plan, request)
     return plan, [*notices, *of_plugins, *unloaded, *more_notices, *_notices(plan, options.get("time_limit_s"))]
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.plan import original_system
+from onethrone.harness.plan.model import Plan
 from onethrone.harness.plan.option_steps import OptionSteps
 from onethrone.harness.plan.options import OptionValues
 from onethrone.harness.systems import notation
@@ -34,6 +35,11 @@ class CandidateSteps(OptionSteps):
 
     def takes_uploads(self, options: OptionValues) -> bool:
         return bool(options.get("candidate"))
+
+    def try_speedup(self, plan: Plan, *, needs_proof: bool) -> str | None:
+        from onethrone.plugins.leases import lease_trial  # it imports what starts processes, which most commands skip
+
+        return lease_trial.why_not_followed(plan, needs_proof=needs_proof)
 
 
 def candidates_of(options: OptionValues) -> CandidateOptions:

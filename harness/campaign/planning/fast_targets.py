@@ -31,7 +31,7 @@ from onethrone.harness.campaign.planning.extension import (
     target_traits,
 )
 from onethrone.harness.campaign.planning.plan import NAME_MAX, SHARE_MAX, VIOLATION, CampaignPlan, Target
-from onethrone.harness.plan import checks, speedup
+from onethrone.harness.plan import checks, option_steps, speedup
 from onethrone.harness.runs.scheduling.run_schedule import OVERHEAD_S
 from onethrone.harness.systems import registry
 from onethrone.harness.util.formats import durations, toml
@@ -54,10 +54,13 @@ class _RunCost(NamedTuple):
         return self.takes_s / self.parallel
 
 
-def with_fast_variants(plan: CampaignPlan, wanted: float | None) -> tuple[CampaignPlan, list[str]]:
+def with_fast_variants(
+    plan: CampaignPlan, wanted: float | None, *, may_start: bool = False
+) -> tuple[CampaignPlan, list[str]]:
     """Returns the plan with fast variants added, and notices about them. `wanted` is the user's speedup, if any.
 
-    Raises UsageError if a system does not allow that speedup.
+    With `may_start`, a plug-in may run a system to try its speedup. Raises UsageError if a system does not allow the
+    user's speedup.
     """
     plan = replace(plan, time=replace(plan.time, speedup=1.0))
     variants: dict[str, Target] = {}
@@ -71,6 +74,11 @@ def with_fast_variants(plan: CampaignPlan, wanted: float | None) -> tuple[Campai
             continue
         fast = run.with_key(speedup.KEY, wanted or speedup.fastest(run))
         toml.raise_problems(f"target {target.name}", checks.problems(fast))
+        if may_start and wanted:
+            option_steps.require_speedup(fast)
+        elif may_start and (why := option_steps.try_speedup(fast, needs_proof=True)):
+            notices.append(f"{target.name} runs only with its normal timeouts: {why}")
+            continue
         name = _free_name(target, [*plan.targets, *variants.values()])
         variant = replace(target, name=name, limit_s=None, speedup=fast.time.speedup, fast_variant_of=target.name)
         variants[target.name] = plans.with_sufficient_length(plan, variant)

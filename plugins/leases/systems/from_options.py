@@ -2,9 +2,10 @@
 
 Small scripts go in `[files]`, so that a run's folder and its pack include them. Binaries, large folders and possible
 secrets become uploads, which no pack includes; `start` links them into the working directory. The first package of
-`--pypi` gets the setting `version`, for `bisect`. `--lease-time` is a timeout that `--speedup` may divide only if the
-command or one of its files names `ONETHRONE_LEASE_S`. Without that option, such a candidate uses the lock service's
-usual lease time, which is therefore no guess. Any other candidate may have a lease time of its own.
+`--pypi` gets the setting `version`, for `bisect`. `--lease-time` is a timeout that `--speedup` may divide, if a trial
+confirms that (`plugins.leases.lease_trial`). Without that option, the lease is a guess, and a late failover cannot fail
+the run. The exception is a candidate whose command or files name `ONETHRONE_LEASE_S`. No trial could replace that hint,
+because a program that never fails over shows no lease.
 
 >>> from pathlib import Path
 >>> options = CandidateOptions("etcd", "python3 -m patroni", pypi=("patroni==4.1.5",))
@@ -78,9 +79,9 @@ def document(options: CandidateOptions, folder: Path) -> Document:
         )
     store = checked_store(options, folder)
     table = stores.create(store, Ensemble({})).table
-    reads_lease_time = _reads_lease_time(start, [*scripts.values(), *builds.values()])
-    is_timeout = options.lease_s and reads_lease_time
-    lease_s = options.lease_s or (table.lease_s if reads_lease_time else None)
+    lease_s = options.lease_s
+    if lease_s is None and _reads_lease_time(start, [*scripts.values(), *builds.values()]):
+        lease_s = table.lease_s
     keys = {
         "name": _system_name({}, re.sub(r"[:@].*", "", image.rpartition("/")[2]))
         if image
@@ -89,7 +90,7 @@ def document(options: CandidateOptions, folder: Path) -> Document:
         "stores": options.stores,
         "start": "\n".join([*links, f"exec {start}" if _SIMPLE_COMMAND.fullmatch(start) else start]),
         "settings": version | ({"lease_s": lease_s} if lease_s else {}),
-        "shortest_timeouts": is_timeout and {"lease_s": table.shortest_lease_s},
+        "shortest_timeouts": options.lease_s and {"lease_s": table.shortest_lease_s},
         "lease": lease_s and {"duration_s": "{lease_s}"},
         "probe": probe and {"command": probe},
         "files": {name: {"from": str(path)} for name, path in scripts.items()},

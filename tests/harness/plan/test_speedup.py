@@ -109,16 +109,15 @@ def test_a_wrong_timeout_in_a_file_is_named(tmp_path: Path, entry: str) -> None:
 
 
 @pytest.mark.needs_plugins
-def test_a_lease_is_shortened_only_for_a_candidate_that_reads_it(tmp_path: Path) -> None:
+def test_a_lease_is_shortened_only_if_its_duration_is_given(tmp_path: Path) -> None:
     from onethrone.plugins.leases.systems.parts import lease_time_s
 
     script = tmp_path / "app.py"
     options: OptionValues = {"store": "etcd", "candidate": f"python3 {script}", "lease_time_s": 10, "speedup": 5}
-    script.write_text("LEASE_S = 10")
+    script.write_text("")
     with ExitStack() as resources:
         with pytest.raises(UsageError, match="does not come from a timeout"):
-            plan_of(options, resources, dry_run=True)
-        script.write_text("LEASE_S = os.environ['ONETHRONE_LEASE_S']")
+            plan_of(options | {"lease_time_s": None}, resources, dry_run=True)
         plan, _ = plan_of(options, resources, dry_run=True)
         assert (lease_time_s(system_of(plan).profile()), speedup.fastest(plan)) == (2, 5)
 

@@ -11,7 +11,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.plan import trust
+from onethrone.harness.plan import option_steps, trust
 from onethrone.harness.results import log_index
 from onethrone.harness.runs import options
 from tests.support.lab_runs import assert_passed_unless_starved, latest_run, onethrone, until
@@ -83,6 +83,24 @@ def test_a_fault_that_needs_a_lab_cannot_join_a_fault_at_a_request(tmp_path):
 
     assert result.returncode == 254
     assert "partition needs a lab" in result.stderr
+
+
+def test_a_speedup_is_refused_if_a_trial_shows_that_the_program_keeps_its_own_lease(tmp_path):
+    (tmp_path / "own.py").write_text(WORKER.read_text().replace("LEASE_S = float(", "LEASE_S = 6  # "))
+    program = ["--store", "redis", "--candidate", f"python3 {tmp_path / 'own.py'} correct", "--lease-time", "6s"]
+
+    result = onethrone("run", *program, "--speedup", 6, "--results", tmp_path)
+
+    assert result.returncode == 254, result.stdout + result.stderr
+    assert "does not seem to use ONETHRONE_LEASE_S" in result.stderr
+
+
+def test_a_trial_accepts_a_program_whose_text_does_not_name_the_variable(tmp_path):
+    (tmp_path / "packed.py").write_text(WORKER.read_text().replace('"ONETHRONE_LEASE_S"', '"ONETHRONE_" "LEASE_S"'))
+    given = {"store": "redis", "candidate": f"python3 {tmp_path / 'packed.py'} correct", "lease_time_s": 10}
+    with contextlib.ExitStack() as resources:
+        plan, _ = options.plan_of(given | {"speedup": 10}, resources, dry_run=True)
+        assert option_steps.try_speedup(plan, needs_proof=True) is None
 
 
 def processes_with(text):
