@@ -184,7 +184,8 @@ class _Options:
     "length_s",
     metavar="8h",
     type=Duration(),
-    help="The length of the whole campaign, in wall-clock time. Default: the plan's length, or 8h.",
+    help="The length of the whole campaign, in wall-clock time. With --resume, how much longer it runs. Default: the "
+    "plan's length, or 8h.",
 )
 @flag(
     "hosts",

@@ -101,6 +101,7 @@ KINDS: dict[str, Callable[[], Path]] = {
     "Compose file": partial(unpack, "compose-file"),
     "Compose file, untrusted": partial(unpack, "compose-file"),
     "lease": partial(unpack, "lease"),
+    "lock experiment": partial(unpack, "lock-experiment"),
     "lease, untrusted": partial(unpack, "lease"),
     "primary": partial(unpack, "primary"),
     "primary with warnings": with_warnings,

@@ -27,6 +27,7 @@ from unittest import mock
 from onethrone import Cluster
 from onethrone.errors import GuaranteeViolated, WaitTimeout
 from onethrone.harness.hosts.provision.lab import Lab
+from tests.plugins.leases.experiments.test_on_redis import LATE_WIN
 from tests.support.campaigns import until
 from tests.support.plugins import example_plugin
 from tests.support.processes import ONETHRONE
@@ -235,6 +236,14 @@ def lease() -> None:
     _onethrone("run --system etcdctl.toml --set lease_s=3 --faults partition,stop --seed 1 --time-limit 30", 1)
 
 
+def lock_experiment() -> None:
+    """A fault at a request, which runs without a lab."""
+    shutil.copy(HERE.parent / "plugins/leases/experiments/redis_worker.py", ".")
+    Path("schedule.toml").write_text(LATE_WIN, encoding="utf-8")
+    program = "--store redis --candidate 'python3 redis_worker.py late-reply' --lease-time 1.5s"
+    _onethrone(f"run {program} --hosts lab:4 --schedule schedule.toml", 1)
+
+
 def lease_guide() -> None:
     """The first command of the guide to leases."""
     Path("examples/leases").mkdir(parents=True)
@@ -345,6 +354,7 @@ RECORDINGS = {
         compose_file,
         compose_guide,
         lease,
+        lock_experiment,
         lease_guide,
         primary,
         sentinel,

@@ -346,6 +346,8 @@ def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], m
     run_in_this_process(monkeypatch)
     monkeypatch.setattr("onethrone.harness.runs.run.open_cluster", stop)
     monkeypatch.setattr("onethrone.harness.hosts.identity.read_all", stop)
+    if kind == "lock experiment":  # its hosts are in a child process
+        monkeypatch.setattr("onethrone.plugins.leases.runs.as_experiment.ChildProcess", stop)
     command(column, make(kind)).expect(ASKED_FOR_HOSTS)
 
 
