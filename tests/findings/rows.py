@@ -252,6 +252,7 @@ FINDINGS: dict[str, Finding] = {
     "etcd3-waiter": Finding(overlap),
     "semaphore-partition": Finding(overlap),
     "client-go-release": Finding(overlap),
+    "client-go-late-reply": Finding(overlap, without="break-requests", cure="--set mode=corrected"),
     "client-go-pause": Finding(overlap),
     "etcd-campaign": Finding(elected_without_key),
     "aiozk-watch": Finding(failover_timeout),

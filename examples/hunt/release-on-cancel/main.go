@@ -5,6 +5,8 @@
 //	./repro                             a and b both lead
 //	./repro -release=false              the control: a stops before b starts
 //	./repro -heal                       the partition ends when b leads, and a releases b's Lease
+//
+// With -late, it shows another bug instead (late_reply.go).
 package main
 
 import (
@@ -28,9 +30,13 @@ import (
 var (
 	release   = flag.Bool("release", true, "the value of ReleaseOnCancel")
 	heal      = flag.Bool("heal", false, "end the partition when b starts leading")
+	late      = flag.Bool("late", false, "delay the reply to the request with which a takes the Lease")
+	timeout   = flag.Duration("timeout", 0, "the timeout of the clients; 0 keeps the library's default")
 	leaseName = fmt.Sprint("release-on-cancel-", time.Now().UnixNano())
 	// The proxy forwards nothing while this is locked.
 	partition sync.RWMutex
+	// The proxy forwards only requests while this is locked.
+	replies sync.RWMutex
 )
 
 func must[T any](value T, err error) T {
@@ -40,17 +46,22 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func forward(to, from net.Conn) {
+func forward(to, from net.Conn, locks ...*sync.RWMutex) {
 	defer to.Close()
-	io.Copy(gate{to}, from)
+	io.Copy(gate{to, locks}, from)
 }
 
-// gate holds data back during the partition, as TCP does when its packets are dropped.
-type gate struct{ io.Writer }
+// gate holds data back while one of its locks is locked, as TCP does when its packets are dropped.
+type gate struct {
+	io.Writer
+	locks []*sync.RWMutex
+}
 
 func (g gate) Write(data []byte) (int, error) {
-	partition.RLock()
-	partition.RUnlock()
+	for _, lock := range g.locks {
+		lock.RLock()
+		lock.RUnlock()
+	}
 	return g.Writer.Write(data)
 }
 
@@ -66,8 +77,8 @@ func throughProxy(direct *rest.Config) *rest.Config {
 		for {
 			client := must(listener.Accept())
 			upstream := must(net.Dial("tcp", net.JoinHostPort(server.Hostname(), port)))
-			go forward(upstream, client)
-			go forward(client, upstream)
+			go forward(upstream, client, &partition)
+			go forward(client, upstream, &partition, &replies)
 		}
 	}()
 	config := rest.CopyConfig(direct)
@@ -90,9 +101,14 @@ func start(name string, config *rest.Config) (started, stopped chan time.Time) {
 func main() {
 	flag.Parse()
 	direct := must(clientcmd.BuildConfigFromFlags("", os.Getenv("KUBECONFIG")))
+	direct.Timeout = *timeout
 	leases := coordination.NewForConfigOrDie(direct).Leases("default")
 	ctx := context.Background()
 	defer leases.Delete(ctx, leaseName, metav1.DeleteOptions{})
+	if *late {
+		lateReply(direct, leases)
+		return
+	}
 
 	aStarted, aStopped := start("a", throughProxy(direct))
 	<-aStarted
