@@ -338,11 +338,15 @@ def await_reader(commands: common.Commands) -> bool:
 def create_files(commands: common.Commands) -> None:
     """Creates the working directory with its files, and the files that the candidate expects elsewhere on its host."""
     commands.create_files()
-    for path, text in commands.config["host_files"].items():
-        os.makedirs(os.path.dirname(path), 0o755, exist_ok=True)
-        with open(path, "w", encoding="utf-8") as file:
-            file.write(text)
-        os.chmod(path, 0o644)
+    # With the injector's umask, only root could enter the new folders. `makedirs` sets no mode for parents.
+    previous_umask = os.umask(0o022)
+    try:
+        for path, text in commands.config["host_files"].items():
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            with open(path, "w", encoding="utf-8") as file:
+                file.write(text)
+    finally:
+        os.umask(previous_umask)
 
 
 def start_script(commands: common.Commands) -> str:

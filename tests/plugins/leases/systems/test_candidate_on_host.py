@@ -132,6 +132,13 @@ def test_it_has_a_terminal_its_files_and_its_environment(hosts: Ensemble) -> Non
     assert [report.line for report in run.unreadable()] == ["ACT seven"]
 
 
+def test_it_can_read_a_host_file_below_several_new_folders(hosts: Ensemble) -> None:
+    path = "/run/secrets/kubernetes.io/serviceaccount/namespace"
+    run = Running(hosts, f'echo "found: $(cat {path} 2>&1)"; exec sleep 4712', host_files={path: "default"})
+    wait_for(lambda: any(line.startswith("found: ") for line in run.lines), "it has tried to read the file")
+    assert "found: default" in run.lines
+
+
 def test_every_work_report_lies_in_its_window_whoever_is_paused(hosts: Ensemble) -> None:
     """Each token is the true time of its work, which is well before its line."""
     script = "import time\nwhile 1: at = time.monotonic_ns(); time.sleep(0.02); print('ACT', at)"
