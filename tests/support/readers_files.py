@@ -113,6 +113,7 @@ FILES_OF_PAGE: dict[str, dict[str, Maker]] = {
         "PACK.zip": _pack("kubernetes"),
     },
     "leases.md": {"results/latest": _run("lease")},
+    "lease-files.md": {"start.sh": _shown("lease-files.md", "sh"), "manager": _program, "config": Path.mkdir},
     "system-plug-ins.md": {"thing": lambda _: _shown("system-plug-ins.md", "python")(Path("thing.py"))},
     "campaigns.md": {"--resume": lambda _: unpack("campaign")},
     "campaign-plans.md": {"--resume": lambda _: unpack("campaign")},
