@@ -27,7 +27,6 @@ from unittest import mock
 from onethrone import Cluster
 from onethrone.errors import GuaranteeViolated, WaitTimeout
 from onethrone.harness.hosts.provision.lab import Lab
-from tests.plugins.leases.experiments.test_on_redis import LATE_WIN
 from tests.support.campaigns import until
 from tests.support.plugins import example_plugin
 from tests.support.processes import ONETHRONE
@@ -239,7 +238,7 @@ def lease() -> None:
 def lock_experiment() -> None:
     """A fault at a request, which runs without a lab."""
     shutil.copy(HERE.parent / "plugins/leases/experiments/redis_worker.py", ".")
-    Path("schedule.toml").write_text(LATE_WIN, encoding="utf-8")
+    shutil.copy(HERE.parent / "plugins/leases/experiments/late-win.toml", "schedule.toml")
     program = "--store redis --candidate 'python3 redis_worker.py late-reply' --lease-time 1.5s"
     _onethrone(f"run {program} --hosts lab:4 --schedule schedule.toml", 1)
 

@@ -20,11 +20,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.system]
 
 WORKER = Path(__file__).with_name("redis_worker.py")
 LEASE_S = 1.5
-LATE_WIN = """fault = [
-  { type = "kill", targets = "candidates", at = 0.1, for = 2 },
-  { type = "break-requests", how = "delay-reply", count = 1, targets = "reporter", at = 2, for = 2.5,
-    when = { event = "request SET NX", within_s = 4 } },
-]"""
+LATE_WIN = Path(__file__).with_name("late-win.toml").read_text()
 FAILED_ATTEMPT = """fault = [
   { id = "hit", type = "break-requests", how = "error", count = 1, targets = "reporter", at = 0.1, for = 0.2,
     when = { event = "request SET NX", server = "waiting", within_s = 2 } },
