@@ -18,6 +18,6 @@ GUARANTEE = "convergence"
 class LeaderOnHearsay(Server):
     """A server with the planted bug `leader-on-hearsay`."""
 
-    def leader_confirms(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:
-        """Returns True without checking that the leader itself reports LEADING."""
-        return True
+    def is_settled(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:
+        """Returns True as soon as a quorum agrees, even if the leader does not report LEADING, or was just lost."""
+        return self.is_quorum(self.supporters(votes, reference))

@@ -21,12 +21,12 @@ from tests.checker.gray_histories import DEAF_LEADER, deafen, outage
 @pytest.mark.slow
 def test_the_explanation_of_a_simulated_gray_outage_names_its_fault(tmp_path: Path) -> None:
     mute = [{"type": "partition", "shape": "mute", "targets": "leader", "for": "15s"}]
-    run = onethrone.simulate(seed=1, servers=3, schedule=mute, bug="leader-silence-ignored", results=tmp_path)
+    run = onethrone.simulate(seed=2, servers=3, schedule=mute, bug="leader-silence-ignored", results=tmp_path)
     explanation = explanation_of(read(run.folder), check(run.folder), "gray-failures")
     assert explanation is not None
     assert "a one-way " in explanation.why
     assert explanation.faults == ["f1"]
-    assert onethrone.simulate(seed=1, servers=3, schedule=mute, results=tmp_path).valid is True
+    assert onethrone.simulate(seed=2, servers=3, schedule=mute, results=tmp_path).valid is True
 
 
 def test_the_line_that_a_violation_suggests_works_in_a_plan_and_shows_in_every_output(tmp_path: Path) -> None:
