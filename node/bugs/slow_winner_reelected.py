@@ -21,6 +21,9 @@ class SlowWinnerReelected(Server):
         """Returns True only if the leader could not even be reached."""
         return not learning.connected and super().has_waited_in_vain(learning)
 
+    def on_follower_gave_up(self, leader: int) -> None:
+        """Does nothing, so that the server also votes again for a winner that others have given up on."""
+
     def on_disk_busy(self, since: int) -> None:
         """Does nothing until the write is done."""
 
