@@ -29,7 +29,7 @@ def start_campaign(command: Path, folder: Path) -> subprocess.Popen:
 
 
 def systems_of(folder: Path) -> list[dict]:
-    return json.loads((folder / "latest" / "summary.json").read_text())["systems"]
+    return json.loads((folder / "latest" / "summary.json").read_text())["by_system"]
 
 
 def search_cpu_s(folder: Path) -> float:
