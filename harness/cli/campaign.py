@@ -317,7 +317,8 @@ def _start(options: _Options) -> int:
     option_steps.refuse_unused(plan, options.run_options)
     _check_ensembles(plan, options)
     plan = warning_policy.with_options(plan, options.run_options)
-    plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options), may_start=not options.dry_run)
+    with _ending_in_time(options.length_s, options.started_at):  # this may try a shorter lease
+        plan, speeds = fast_targets.with_fast_variants(plan, _speedup(plan, options), may_start=not options.dry_run)
     time_limits.refuse_if_too_short(plan)
     expected = forecast.forecast(plan, plan.length_s)
     if options.dry_run:
