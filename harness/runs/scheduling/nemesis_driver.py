@@ -99,8 +99,6 @@ CLUSTER_NOTICE_S = 30.0
 """The same for a wait for the cluster. A cluster with long timeouts gets `LONG_WAIT` times its `detect_s`."""
 POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined, or the cluster has converged."""
-EVENT_POLL_S = 0.005
-"""The shorter polling interval for events that the next step must follow closely, in seconds."""
 AT_ONCE_S, ANSWER_WAIT_S = 0.02, 0.5
 """Steps of a scenario that are this close are sent together.  The next one waits this long for their answers."""
 
@@ -168,6 +166,8 @@ class NemesisDriver:
         self._has_contenders = bool(monitor.view().contenders)
         self._progress = progress
         self._lock = threading.Lock()
+        self._decided = threading.Condition(self._lock)
+        """Notified after each decision of the scheduler."""
         self.errors: list[str] = []
         """Onethrone's own internal errors. A fault that a host refused is recorded in the history instead."""
         self.not_undone: list[UndoFailure] = []
@@ -209,7 +209,7 @@ class NemesisDriver:
                 continue
             is_calm &= entry.step != START
             if entry.awaited_trigger:
-                self._wait_while(partial(self._awaits_trigger, entry.awaited_trigger), EVENT_POLL_S)
+                self._wait_while(partial(self._awaits_trigger, entry.awaited_trigger))
                 cursor.advance(max(0.0, time.monotonic() - started - entry.at_s))
             elif entry.step == WAIT:
                 needs_replicas = not cursor.precedes_another_wait()
@@ -294,9 +294,7 @@ class NemesisDriver:
         with self._lock:
             awaited = self._scheduler.unanswered() - self._slow
         deadline = time.monotonic() + ANSWER_WAIT_S
-        self._wait_while(
-            lambda: time.monotonic() < deadline and bool(awaited & self._scheduler.unanswered()), EVENT_POLL_S
-        )
+        self._wait_while(lambda: time.monotonic() < deadline and bool(awaited & self._scheduler.unanswered()))
         with self._lock:
             self._slow = self._scheduler.unanswered()
         return max(0.0, time.monotonic() - due)
@@ -332,15 +330,17 @@ class NemesisDriver:
             lost_s += time.monotonic() - began
         return lost_s
 
-    def _wait_while(self, condition: Callable[[], bool], poll_s: float = POLL_S) -> float:
+    def _wait_while(self, condition: Callable[[], bool]) -> float:
         """Waits while `condition`, evaluated under the lock, is true. Returns the seconds waited."""
         started, waited_s = time.monotonic(), 0.0
         while True:
             with self._lock:
-                is_over = not condition()
-            if is_over or self.errors or self._ends_within(poll_s):
-                return waited_s
+                if self.errors or not condition():
+                    return waited_s
+                self._decided.wait(POLL_S)  # conditions also depend on the time
             waited_s = time.monotonic() - started
+            if self._ends_within(0.0):
+                return waited_s
 
     def _hold_while_late(self, is_stopping: Callable[[], bool]) -> float:
         """Pauses the schedule while the cluster is past a shortened deadline. Returns the seconds waited."""
@@ -542,6 +542,7 @@ class NemesisDriver:
             self._track(ops)
             for op in ops:
                 self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
+            self._decided.notify_all()
         for line in filter(None, (_progress_line(op, self._election) for op in ops)):
             self._progress.log(line)
         # `_ends_within` sees these failures in `not_undone`, and ends the schedule.
