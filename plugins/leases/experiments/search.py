@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.model.extensions import parse_run
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.jobs import experiment_log
 from onethrone.harness.campaign.jobs.experiment_log import (
@@ -28,6 +29,7 @@ from onethrone.harness.campaign.jobs.experiment_log import (
     SweepPlanned,
 )
 from onethrone.harness.hosts.provision import restrictions
+from onethrone.harness.util import logged_secrets
 from onethrone.plugins.leases.experiments import agenda, attempt, entry, pace
 from onethrone.plugins.leases.experiments.agenda import ExperimentSeries, Task
 from onethrone.plugins.leases.experiments.attempt import AttemptResult, ExperimentAttempt
@@ -103,6 +105,7 @@ class _Search:
         """Runs as process 1 of the experiments' namespaces, so whatever still runs ends when this returns."""
         signal.signal(signal.SIGTERM, lambda *_: setattr(self, "_is_over", True))
         store = entry.share_store([series.testbed for series in self._all_series])
+        self._load_for_children()
         gc.freeze()  # or else each child's collector would copy all of this process's memory
         is_sweeping = True
         while not self._is_over and time.monotonic() < self._request.end_by:
@@ -116,6 +119,11 @@ class _Search:
                 store.forget_output()
             time.sleep(pace.TICK_S)
         return 0
+
+    def _load_for_children(self) -> None:
+        """Loads what is otherwise loaded on first use, and so once in every experiment."""
+        logged_secrets.may_have_secret(b"")
+        parse_run(self._all_series[0].testbed.run_op)
 
     def _has_finished_before(self, task: Task) -> bool:
         return (task.experiment.name, task.series.is_fast) in self._finished_before
