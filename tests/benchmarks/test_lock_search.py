@@ -32,20 +32,21 @@ def systems_of(folder: Path) -> list[dict]:
     return json.loads((folder / "latest" / "summary.json").read_text())["by_system"]
 
 
-def search_cpu_s(folder: Path) -> float:
-    """Returns the CPU time of the process that starts the experiments, with all those that have ended.
+def own_cpu_s(folder: Path) -> dict[tuple[str, str], float]:
+    """Returns the CPU time so far of the process that starts the experiments, and of each running experiment.
 
-    That includes the candidates that an experiment killed, so it is an upper bound for Onethrone's own time.
+    The keys are their pids and start times. The time of the lock service and the candidates is not included.
     """
     found = subprocess.run(["pgrep", "-f", f"{SEARCH} {folder}"], capture_output=True, text=True, check=False)
-    most = 0
+    times = {}
     for pid in found.stdout.split():
         try:
             fields = Path("/proc", pid, "stat").read_text().rpartition(")")[2].split()
         except OSError:  # an experiment has just ended
             continue
-        most = max(most, sum(map(int, fields[11:15])))  # utime, stime, cutime and cstime
-    return most / os.sysconf("SC_CLK_TCK")
+        user_ticks, system_ticks, started = int(fields[11]), int(fields[12]), fields[19]
+        times[pid, started] = (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+    return times
 
 
 @pytest.mark.benchmark
@@ -55,13 +56,14 @@ def test_a_campaign_finishes_ten_times_as_many_experiments_as_the_last_release_d
     start_campaign(last_release.command(), tmp_path / "old").wait()
     probes = sum(probe["reached"] for system in systems_of(tmp_path / "old") for probe in system["probes"].values())
 
-    campaign, cpu_s = start_campaign(Path(sys.executable).with_name("onethrone"), tmp_path / "new"), 0.0
+    campaign, cpu_s = start_campaign(Path(sys.executable).with_name("onethrone"), tmp_path / "new"), {}
     while campaign.poll() is None:
-        cpu_s = max(cpu_s, search_cpu_s(tmp_path / "new"))
+        cpu_s |= own_cpu_s(tmp_path / "new")
         time.sleep(1)  # the period of the samples
     (counts,) = (system["experiments"] for system in systems_of(tmp_path / "new") if "experiments" in system)
 
-    each_s = cpu_s / counts["tested"]
+    # Repeated attempts, and those that the campaign's end cut off, are charged to the experiments that finished.
+    each_s = sum(cpu_s.values()) / counts["tested"]
     print(f"0.7: {probes} probes. Now: {counts['summary']}; {each_s:.2f} s of CPU time each")
     assert probes > 0
     assert counts["tested"] >= RATIO_MIN * probes
