@@ -327,7 +327,7 @@ def simulate(
     Args:
         seed: The random seed, which determines everything that happens. Default: the seed of the simulated run in
             `schedule`, or a new seed.
-        servers: The number of servers. Default: the number in the schedule, or 5.
+        servers: The number of servers. Default: 5, or as many as the schedule needs.
         observers: Make the last N servers non-voting observers. Default: depends on the seed.
         bug: A bug to plant in every server (see `onethrone list bugs`). "none" removes the bug from the run that
             `schedule` repeats.

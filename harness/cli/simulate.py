@@ -132,7 +132,7 @@ class _Options:
     "--until", metavar="10m", type=Duration(), help="Stop starting new runs after this long. Default: no limit."
 )
 @click.option(
-    "--servers", type=WholeNumber(3, 99), help="Number of servers. Default: the number in the schedule, or 5."
+    "--servers", type=WholeNumber(3, 99), help="Number of servers. Default: 5, or as many as the schedule needs."
 )
 @click.option(
     "--observers",
