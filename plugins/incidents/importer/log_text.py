@@ -1,7 +1,7 @@
-r"""Turns the bytes of a file into lines, even if the file is compressed, re-encoded or corrupt.
+r"""Turns the bytes of a file into lines, even if the file is compressed or corrupt.
 
-A file may be in UTF-8 or UTF-16, with any line endings. Invalid bytes become U+FFFD. NULs end a line, because a crash
-leaves them where the disk lost the end of a file. A huge line is truncated to limit memory use.
+A file is in UTF-8, with or without a byte-order mark, and with any line endings. Invalid bytes become U+FFFD. NULs end
+a line, because a crash leaves them where the disk lost the end of a file. A huge line is truncated to limit memory use.
 A line whose end may be missing is marked, because "term 1" may have been "term 12".
 
 >>> list(lines_of(io.BytesIO(b"one\r\ntw\0\0\0three\n"), [], lambda excess: None))
@@ -39,7 +39,10 @@ _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"BZh": bz2.open,
     b"\xfd7zXZ\0": lzma.open,
 }
+_UTF_16 = "the file is encoded in UTF-16; save it as UTF-8, or convert it with `iconv -f UTF-16 -t UTF-8`"
 _OTHER_FORMATS = {
+    (0, codecs.BOM_UTF16_LE): _UTF_16,
+    (0, codecs.BOM_UTF16_BE): _UTF_16,
     (0, b"PK\x03\x04"): "this is a zip archive; extract it first",
     (257, b"ustar"): "this is a tar archive; extract it first",
     (0, b"\x28\xb5\x2f\xfd"): "the file is compressed with zstd; decompress it first",
@@ -91,7 +94,7 @@ def lines_of(file: IO[bytes], notes: list[str], take: Callable[[int], None]) -> 
         if lines:
             first = rest if is_too_long else rest + lines[0]
             yield from _fragments(number, first, is_too_long)
-            if "\0" in text or "\r" in text or "\ufeff" in text:
+            if "\0" in text or "\ufeff" in text:
                 for later_number, line in enumerate(lines[1:], number + 1):
                     yield from _fragments(later_number, line, False)
             else:
@@ -106,10 +109,13 @@ def lines_of(file: IO[bytes], notes: list[str], take: Callable[[int], None]) -> 
 
 
 def _fragments(number: int, line: str, is_truncated: bool) -> Iterator[Line]:
-    """Splits a line at NUL bytes and yields the pieces. A piece that ends at a NUL is marked as truncated."""
+    """Splits a line at NUL bytes and yields the pieces. A piece that ends at a NUL is marked as truncated.
+
+    A byte-order mark is removed, because `cat` leaves one where each file began.
+    """
     *before_nuls, last = line.split("\0")
     yield from ((number, text.lstrip("\ufeff"), True) for text in before_nuls if text)
-    yield number, last.lstrip("\ufeff").rstrip("\r"), is_truncated
+    yield number, last.lstrip("\ufeff"), is_truncated
 
 
 def add_note(notes: list[str], note: str) -> None:
@@ -122,20 +128,16 @@ def _texts(file: IO[bytes], notes: list[str]) -> Iterator[tuple[int, str]]:
     """Yields the size in bytes and the decoded text of each chunk of a file. Raises NotALog for a binary file."""
     chunks = _chunks(file, notes)
     head = next(chunks, b"")
-    encoding = _encoding(head)
-    _refuse_if_binary(head, encoding)
-    if encoding != "utf-8":
-        add_note(notes, "encoded in UTF-16")
-    decoder = codecs.getincrementaldecoder(encoding)("replace")
-    has_only_returns = b"\r" in head and b"\n" not in head
-    for chunk in chain([head], chunks):
-        text = decoder.decode(chunk)
+    _refuse_if_binary(head)
+    decoder = io.IncrementalNewlineDecoder(codecs.getincrementaldecoder("utf-8-sig")("replace"), translate=True)
+    for chunk in chain([head], chunks, [b""]):
+        text = decoder.decode(chunk, final=not chunk)
         if "\ufffd" in text:
             add_note(notes, "some bytes are not valid text")
         if "\0" in text:
             add_note(notes, "contains NUL bytes, which a crash or log rotation can leave behind")
             text = _NULS.sub("\0", text)
-        yield len(chunk), text.replace("\r", "\n") if has_only_returns else text
+        yield len(chunk), text
 
 
 def _chunks(file: IO[bytes], notes: list[str]) -> Iterator[bytes]:
@@ -163,24 +165,13 @@ def _decompressed(file: io.BufferedIOBase, notes: list[str]) -> Iterator[bytes]:
             add_note(notes, f"the compressed data is truncated or corrupt after {size:,} bytes of text")
 
 
-def _encoding(head: bytes) -> str:
-    """Guesses the encoding, UTF-8 or UTF-16, from the first bytes of a file."""
-    even, odd = head[0:200:2].count(0), head[1:200:2].count(0)
-    most = min(len(head), 200) * 0.4
-    if head.startswith(codecs.BOM_UTF16_LE) or (odd > most and not even):
-        return "utf-16-le"
-    if head.startswith(codecs.BOM_UTF16_BE) or (even > most and not odd):
-        return "utf-16-be"
-    return "utf-8"
-
-
-def _refuse_if_binary(head: bytes, encoding: str) -> None:
+def _refuse_if_binary(head: bytes) -> None:
     """Raises NotALog if the first bytes of a file show an archive or other binary data."""
     for (offset, magic), reason in _OTHER_FORMATS.items():
         if head.startswith(magic, offset):
             raise NotALog(reason)
-    text = head.decode(encoding, "replace")
+    text = head.decode(errors="replace")
     # A log may begin with garbage, so a single time of day is enough to read on.
     has_time = re.search(r"\d:\d\d:\d\d", text)
     if not has_time and len(_NOT_TEXT.findall(text)) > max(1, len(text.replace("\0", "")) // 10):
-        raise NotALog("not a text file")
+        raise NotALog("not a text file in UTF-8")

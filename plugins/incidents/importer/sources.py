@@ -51,7 +51,7 @@ _COMPRESSED = re.compile(r"\.(?:gz|bz2|xz)$")
 _ROTATED = re.compile(
     r"[._-](?:\d{10,19}|20\d\d-?[01]\d-?[0-3]\d(?:[T_.-]\d+)*)(?=\.[a-z]+$|$)|(?<=[a-z])\.(\d{1,4})$|[.-](?:old|previous)\b"
 )
-_EXTENSION = re.compile(r"(?:\.(?:log|txt|out|jsonl?))+$")
+_EXTENSION = re.compile(r"(?:\.(?:log|txt|out|jsonl?))+$", re.IGNORECASE)
 
 
 @dataclass(frozen=True)

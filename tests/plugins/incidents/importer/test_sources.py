@@ -67,12 +67,10 @@ def messages_of(content: str | bytes) -> list[str]:
         str.encode,
         lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
         lambda text: text.replace("\n", "\r").encode(),
-        lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-        lambda text: text.encode("utf-16-be"),
         lambda text: bytes(200_000) + text.encode(),
         lambda text: gzip.compress(text[:50].encode()) + gzip.compress(text[50:].encode()),
         lambda text: bz2.compress(text.encode()),
-        lambda text: lzma.compress(text.encode("utf-16")),
+        lambda text: lzma.compress(text.encode("utf-8-sig")),
         lambda text: "\n".join(reversed(text.splitlines())).encode(),
     ],
 )
