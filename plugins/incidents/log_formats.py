@@ -9,9 +9,13 @@ PRIMARY_KINDS = (*NAMING_KINDS, "primary-down", "primary-confirmed", "primary-ba
 STORES = {"client-go": "kubernetes"}
 """The lock service for reproducing an incident, by log format. The user must supply the candidate, so there is no plan.
 """
+LOCK_SYSTEMS = ("patroni", "client-go")
+"""The log formats whose leader is the holder of a lock."""
+SERVER_WORDS = {"redis-sentinel": "Sentinel"}
+"""What the servers that write a log format are called, if "server" would suggest the primary or its replicas."""
 REASON_KINDS = (*STORE_KINDS, "failure", "fatal", "failover-failed")
 """The symptoms whose lines give many different reasons, so that one line cannot stand for the others."""
-HINT_KINDS = ("peer-suspected", "pre-vote-failed", "warning")
+HINT_KINDS = ("peer-suspected", "pre-vote-failed", "warning", "tilt", "tilt-ended")
 """The symptoms that are shown next to a leaderless gap, but do not affect its cause or the guessed faults."""
 CLOSED_KINDS = ("peer-closed", "peer-refused")
 """The symptoms of a peer whose process is gone while its host still answers."""

@@ -11,8 +11,8 @@ The rules:
 2.  A placeholder such as `{id}` stands for the name of the server that wrote the log, and never for any other server.
 3.  Lines may be missing. If the lines of a multi-line pattern are over GAP_MAX_S apart, the epoch is only inferred.
 4.  A `hears` line names a leader at second hand, and may be late. It never begins or ends a leadership, but a leader
-    that steps down right afterward follows the server that the line named. There is one exception: in a system
-    without epochs, a server with no known state is leader if the line names the server itself.
+    that steps down right afterward follows the server that the line named. If a leader hears of another leader,
+    that is the symptom `other-leader`, unless it may be old news from before its own election.
 5.  Each group has a state of its own. A line that names no group is about all of them. A group may start while
     others run, so its start is a new process only if it is the first, or if the server still led that group.
 6.  A server may log a vote before it has stored it. So votes are reported only if the file guarantees `votes`.
@@ -288,6 +288,8 @@ class PatternReader:
         self._last: dict[str | None, StateReport] = {}
         """The latest report of each group, without its time."""
         self._hearsay: dict[str | None, tuple[str, HostTime]] = {}
+        self._rivaled: set[str | None] = set()
+        """The groups in which this server has heard of another leader, and has not changed its own state since."""
         self._recent: deque[str] = deque(maxlen=RECENT_MAX)
         self._line = ""
         self._remembers = False
@@ -296,6 +298,8 @@ class PatternReader:
         """The latest epoch in any state of this server."""
         self._state_line_at: HostTime | None = None
         """When the latest line about the state was logged."""
+        self._heard_at: HostTime | None = None
+        """When a `hears` line last named the leader that this server follows."""
         self._needs_echoes = True
         self._changed_at: HostTime | None = None
         self._sees = False
@@ -361,7 +365,8 @@ class PatternReader:
         """
         is_news = "contact" in self._format.sources and "contact" not in notes and self._states.count_candidates(text)
         tries_again = "leader-timeout" in notes and group in self._last and self._last[group].role == "LOOKING"
-        if (tries_again or (is_news and not _is_within(at, self._state_line_at))) and group in self._last:
+        is_recent = _is_within(at, self._state_line_at) or _is_within(at, self._heard_at)
+        if (tries_again or (is_news and not is_recent)) and group in self._last:
             del self._last[group]
             self._parsers[group].restart()
 
@@ -468,7 +473,25 @@ class PatternReader:
                         yield report
             if hearsay and not (is_state_line and any(update.role for update in parser.updates)):
                 self._hearsay[name] = (hearsay, at)
+                yield from self._report_rival(name, hearsay, at)
             yield from self._apply_hearsay(name, at)
+
+    def _report_rival(self, group: str | None, leader: str, at: HostTime) -> Iterator[Report]:
+        """Yields the symptom `other-leader` if this server leads, and a `hears` line has just named another server.
+
+        If a later line names this server again, its leadership is reported again.
+        """
+        last, named = self._last.get(group), self._names.resolve(leader, self._identity)
+        if last is None or last.role != "LEADING" or named in (None, UNNAMED):
+            return
+        if named == self._identity:
+            if group in self._rivaled:
+                self._rivaled.remove(group)
+                yield replace(last, at=at, group=group, extra={**last.extra, "reason": self._line})
+        elif not (self._format.has_quorum and _is_within(at, self._changed_at, LATE_S)):
+            self._rivaled.add(group)
+            yield from self._report_names_once(log_formats.ServerNames((leader,)))
+            yield Symptom(at, "other-leader", self._line, leader, group=group)
 
     def _check_gap(self, at: HostTime) -> None:
         """Records the time of a line about the state. After a long gap, stops trusting the lines before the gap.
@@ -482,18 +505,14 @@ class PatternReader:
                 parser.log.skip()
 
     def _apply_hearsay(self, group: str | None, at: HostTime) -> Iterator[StateReport]:
-        """Makes a server that is not leader follow the leader that a `hears` line just named, and yields the change.
-
-        In a system without epochs, a server with no known state becomes leader if the line names the server itself.
-        """
+        """Makes a server that is not leader follow the leader that a `hears` line just named, and yields the change."""
         if group not in self._hearsay or (group in self._last and self._last[group].role == "LEADING"):
             return
         leader, heard_at = self._hearsay.pop(group)
         named = self._names.resolve(leader, self._identity)
-        leads = named == self._identity and group not in self._last and not self._format.has_epochs
-        if leads or (named not in (None, self._identity) and _is_within(at, heard_at, STEP_DOWN_S)):
-            update = Update(("hears",), "leads") if leads else Update(("hears",), "follows", leader)
-            for report in self._parsers[group].apply(update):
+        if named not in (None, self._identity) and _is_within(at, heard_at, STEP_DOWN_S):
+            self._heard_at = at
+            for report in self._parsers[group].apply(Update(("hears",), "follows", leader)):
                 if isinstance(report, StateReport):
                     yield from self._store_state(report, group, at)
 
@@ -533,6 +552,7 @@ class PatternReader:
             self._notes.reset()  # multi-line matches that began while the server was leader no longer apply
         if state != last or vote is not None:
             self._changed_at = at
+            self._rivaled.discard(group)
             lost_leadership = state.role == "LOOKING" and (last is None or last.role == "LEADING")
             extra = {**state.extra, "reason": self._line} if lost_leadership or state.established else state.extra
             if self._sees:

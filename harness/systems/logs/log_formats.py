@@ -113,6 +113,7 @@ SymptomKind = Literal[
     "pre-vote-failed",
     "no-data",
     "led-before",
+    "other-leader",
     "contact",
     "unclear",
     "warning",
@@ -124,6 +125,8 @@ SymptomKind = Literal[
     "primary-back",
     "failover",
     "failover-failed",
+    "tilt",
+    "tilt-ended",
 ]
 
 

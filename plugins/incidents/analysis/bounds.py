@@ -19,6 +19,7 @@ A claim is a line in which a server says that it is the leader, or names the lea
 6.  A lease needs no quorum, and standbys may not log who holds it. So a candidate without a log may have held the
     lease during any long gap, unless several candidates had trouble with the lock service. A lease also outlives its
     holder.
+7.  Nobody knows how much time passed while a clock stepped back. So a gap with such a step has no upper bound.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
+from onethrone.checker.history import Op
+from onethrone.checker.model.schema import RunOp
 from onethrone.harness.systems.logs.log_formats import STORE_KINDS
 from onethrone.plugins.incidents.analysis.causes import (
     NEAR_NS,
@@ -35,9 +38,10 @@ from onethrone.plugins.incidents.analysis.causes import (
     ClueIndex,
     GapReports,
     closed_connections,
+    origin_of,
 )
 from onethrone.plugins.incidents.analysis.summary_file import Clue, LeaderGap
-from onethrone.plugins.incidents.imported import Imported, ImportedClock
+from onethrone.plugins.incidents.imported import Imported, ImportedClock, imported_of
 from onethrone.plugins.incidents.log_formats import QUIET_NS
 
 CLOSE_NS = 250_000_000
@@ -57,6 +61,30 @@ class Moment(NamedTuple):
     time: int
 
 
+class ClockSteps:
+    """Finds the moments at which a server's clock stepped back. Feed it in chronological order."""
+
+    def __init__(self) -> None:
+        self._shifts: dict[str, int] = {}
+        """By server, how far the timestamp of its last quoted line is ahead of that line's time in the history."""
+        self._steps: list[Moment] = []
+
+    def feed(self, op: Op, run: RunOp | None) -> None:
+        """Records a step if the op quotes a line whose timestamp has fallen behind those of the earlier lines."""
+        host, (file, logged), imported = str(op.process), origin_of(op), imported_of(run) if run else None
+        if file and imported and imported.clocks.get(host, ImportedClock()).steps:
+            shift_ns = 0 if logged is None else logged - op.time
+            if shift_ns < self._shifts.get(host, shift_ns) - SAME_TIME_NS:
+                self._steps.append(Moment(host, op.time))
+            self._shifts[host] = shift_ns
+
+    def allow_for(self, gap: LeaderGap) -> None:
+        """Leaves a gap only its lower bound, if a clock by which it was measured stepped back during it."""
+        since = gap.since if gap.last_seen is None else gap.last_seen
+        if any(step.host in gap.clocks and since <= step.time <= gap.until for step in self._steps):
+            gap.at_most_ns, gap.is_uncertain, gap.figure_ns = None, True, gap.at_least_ns or None
+
+
 def set_length_bounds(
     reports: GapReports, signs: ClueIndex, imported: Imported, rules_out_quorum: Callable[[Iterable[str]], bool]
 ) -> None:
@@ -67,6 +95,7 @@ def set_length_bounds(
     """
     gap, old, clues = reports.gap, reports.old, signs.around(reports.gap)
     is_certain = rules_out_quorum({*gap.seen_by, *signs.gone(gap)})
+    gap.ended_earlier |= bool(_promotion_times(gap, clues))
     gap.is_partial &= not is_certain or gap.is_same_leadership
     gap.began_earlier |= old is None or not _stepped_down_while_working(reports, imported)
     alive = list(_signs_of_life(reports, clues, imported))
@@ -117,9 +146,8 @@ def _lower_bound_ns(
         asked = [clue.time for clue in clues if (clue.kind, clue.host) == ("transfer", last.host)]
         attempts = [reports.last_attempts.get(last.host, last.time), *(time for time in asked if time <= last.time)]
         lost, gap.is_uncertain = [Moment(last.host, max(attempts))], True
-    shortest = (
-        _time_between(start, end, imported, -1) for end in _last_leaderless(reports, is_certain) for start in lost
-    )
+    ends = _last_leaderless(reports, clues, is_certain)
+    shortest = (_time_between(start, end, imported, -1) for end in ends for start in lost)
     return max([0, *filter(None, shortest)])
 
 
@@ -303,11 +331,17 @@ def _late_proofs_of_loss(reports: GapReports, rules_out_quorum: Callable[[Iterab
     return []
 
 
-def _last_leaderless(reports: GapReports, is_certain: bool) -> Iterator[Moment]:
+def _promotion_times(gap: LeaderGap, clues: list[Clue]) -> list[int]:
+    """Returns when the new leader logged that its promotion was under way. No line says when that finished."""
+    own = (clue for clue in clues if (clue.kind, clue.host) == ("promoting", gap.new_leader))
+    return [clue.time for clue in own if gap.since <= clue.time <= gap.until]
+
+
+def _last_leaderless(reports: GapReports, clues: list[Clue], is_certain: bool) -> Iterator[Moment]:
     """Yields moments at which the new leader is known not to have taken over yet."""
     gap = reports.gap
     if gap.new_leader in reports.claims and not gap.is_same_leadership:
-        yield Moment(gap.new_leader, reports.claims[gap.new_leader])
+        yield Moment(gap.new_leader, max(_promotion_times(gap, clues), default=reports.claims[gap.new_leader]))
     may_be_led = gap.fades_out and any(state.role != "LOOKING" for state in reports.latest.values() if state.is_report)
     if is_certain and not may_be_led:
         for state in (state for state in reports.latest.values() if state.role == "LOOKING"):

@@ -23,9 +23,8 @@ These causes say how leadership was lost. If a line says why, such as "No space 
 replaces them (see `ROOTS`). Any other problem near the start of the gap is a hint, which is only displayed.
 
 If the logs begin after the last election, the old leader of the first gap has to be inferred. It is the server that
-logged something that only a leader logs, or else the server on which the others timed out, or else the only server
-with which they had just lost contact. A gap with no leader before it has the cause `start` if a server had just
-started.
+logged something that only a leader logs, or else the server on which the others timed out. A lost connection does not
+show who led. A gap with no leader before it has the cause `start` if a server had just started.
 """
 
 from __future__ import annotations
@@ -100,7 +99,7 @@ ROOTS: dict[str, tuple[Cause, tuple[str, ...]]] = {
 The most informative symptom comes first.
 """
 _HINTS = [*ROOTS, "stall", *STORE_KINDS, "transfer", "peer-suspected", "pre-vote-failed"]
-_HINTS += [*CLOSED_KINDS, "peer-timeout", "peer-lost", "leader-timeout", "warning"]
+_HINTS += [*CLOSED_KINDS, "peer-timeout", "peer-lost", "leader-timeout", "tilt", "warning"]
 """The symptoms that may be hints, the most informative first."""
 
 
@@ -170,16 +169,19 @@ class ClueIndex:
         """How long servers wait for a silent leader, if a line says so."""
         self._first: dict[str, ServerTransition] = {}
         """By server, its first transition in which it did not lead."""
+        self._tilted: dict[str, int] = {}
+        """By Sentinel, when it entered the TILT mode that it is in."""
         self.led_before: set[str] = set()
         """The servers that have logged what only a leader logs, before any line about their election."""
 
-    def feed(self, op: Op) -> None:
-        """Stores the op as a clue and counts it, if the op is a symptom. Of a state, remembers where its line is."""
+    def feed(self, op: Op) -> Clue | None:
+        """Stores, counts and returns the clue in a symptom op. Of a state, remembers where its line is."""
         value = as_dict(op.value)
-        if op.f == "state" and "file" in value and len(self._origins) < SIGNS_MAX:
+        is_claim = op.f == "state" or value.get("kind") == "other-leader"
+        if is_claim and "file" in value and len(self._origins) < SIGNS_MAX:
             self._origins[op.index] = origin_of(op)
         if op.f != "symptom":
-            return
+            return None
         peer, duration_s, count = value.get("peer"), value.get("duration_s"), value.get("count")
         clue = Clue(str(op.process), op.time, op.index, str(value.get("kind")), _quotable_line(value.get("line")))
         clue.peer = peer if isinstance(peer, str) else None
@@ -190,9 +192,10 @@ class ClueIndex:
         clue.file, clue.logged = origin_of(op)
         if clue.kind in (*PRIMARY_KINDS, "transfer") and clue.peer_name:
             clue.peer_name = clue.peer_name.replace(" ", ":")
+        self._measure_tilt(clue)
         self._keep(clue)
         if clue.kind == "led-before" and (clue.peer or clue.peer_name):
-            return  # a follower has only named its old leader
+            return clue  # a follower has only named its old leader
         if clue.kind == "led-before":
             self.led_before.add(clue.host)
         if clue.kind == "leader-timeout" and clue.duration_s:
@@ -200,10 +203,19 @@ class ClueIndex:
         key = (clue.host, clue.kind, clue.peer_name if clue.kind in PRIMARY_KINDS else clue.peer, reason_in(clue))
         if clue.kind not in (*NAMING_KINDS, "warning") and (key in self._counts or len(self._counts) < COUNTS_MAX):
             total = self._counts.setdefault(key, SymptomCount(clue, op.time, 0))
-            total.last_time = op.time
+            span_ns = value.get("span_ns")
+            total.last_time = op.time + (span_ns if type(span_ns) is int and 0 < span_ns < NEAR_NS else 0)
             if (clue.duration_s or 0) > (total.first.duration_s or 0):
                 total.first = replace(total.first, duration_s=clue.duration_s)
             total.count += count if type(count) is int and count > 0 else 1
+        return clue
+
+    def _measure_tilt(self, clue: Clue) -> None:
+        """Gives the clue with which a Sentinel left TILT mode the length of that mode."""
+        if clue.kind == "tilt":
+            self._tilted.setdefault(clue.host, clue.time)
+        elif clue.kind == "tilt-ended" and clue.host in self._tilted:
+            clue.duration_s = (clue.time - self._tilted.pop(clue.host)) / 1e9
 
     def enter(self, state: ServerTransition) -> None:
         """Stores a start or a stop as a clue, and remembers each server's first state other than leading."""
@@ -242,7 +254,7 @@ class ClueIndex:
         hosts = [host for host in hosts if not (host == reports.first.host and reports.first.after_missing_lines)]
         hosts += [c.peer for c in signs if c.kind == "leader-timeout" and c.peer and c.time <= gap.until]
         hosts += [c.peer for c in earlier if c.peer and c.time <= gap.until]
-        hosts += [gap.old_leader] if gap.old_leader else self.vanished(gap)
+        hosts += [gap.old_leader] if gap.old_leader else []
         if not hosts:
             return
         gap.old_leader, after = hosts[0], self._first.get(hosts[0])
@@ -268,18 +280,6 @@ class ClueIndex:
             if is_own and clue.kind == "led-before" and clue.peer not in (None, leader.host):
                 return clue.peer
         return None
-
-    def vanished(self, gap: LeaderGap) -> list[str]:
-        """Returns a list with the one server that the others lost contact with as the gap began.
-
-        The list is empty if they lost several servers or none, or if that server cannot have been the old leader.
-        """
-        signs = [clue for clue in self.around(gap) if clue.time <= min(gap.until, gap.since + SAME_TIME_NS)]
-        lost = {c.peer for c in signs if c.peer and c.kind in ("peer-closed", "peer-lost") and c.host in gap.seen_by}
-        if len(lost) != 1 or any(clue.kind == "starting" and clue.time <= gap.since for clue in signs):
-            return []
-        first = self._first.get(host := lost.pop())
-        return [] if host == gap.new_leader or (first and first.is_report and first.time < gap.since) else [host]
 
     def explain(self, reports: GapReports) -> None:
         """Sets the gap's cause, clues, failed elections and clock error.

@@ -178,8 +178,8 @@ class _Outages:
             self._replace(watch, clue, address)  # an operator may also tell a server to watch another primary
         elif clue.kind == "failover":
             watch.replaced = None
-        if clue.kind == "failover-failed" and watch.request and not watch.outage:
-            watch.request = None
+        if clue.kind == "failover-failed" and not watch.outage:
+            watch.request = None  # an operator may have asked for it, so it does not show that the primary was down
         elif clue.kind in ("primary-down", "primary-confirmed", "failover-failed") and address == watch.primary:
             gap = self._outage(watch, clue)
             if clue.kind == "primary-confirmed" and gap.is_partial and clue.time - gap.since > CONFIRM_NS:

@@ -23,6 +23,7 @@ The rules:
 7.  Logs usually begin long after the last election. `causes` then infers the old leader of the first gap.
 8.  Logs may have been filtered. So a gap without an end does not extend through a long period with no sign of it.
 9.  A gap also ends, at an unknown time, if a server must have had a leader that it did not log. A new gap then begins.
+10. If a successor takes over before the old leader steps down, the two may have overlapped.
 
 The module `causes` finds the cause of each gap, and `bounds` its length. All times are nanoseconds since the start of
 the history.
@@ -39,8 +40,9 @@ from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
 from onethrone.harness.systems.logs.log_timestamps import SECOND_NS
-from onethrone.plugins.incidents.analysis.bounds import set_length_bounds
+from onethrone.plugins.incidents.analysis.bounds import ClockSteps, set_length_bounds
 from onethrone.plugins.incidents.analysis.causes import (
+    CHRONIC_NS,
     CLUES_MAX,
     HINTS_MAX,
     NEAR_NS,
@@ -84,11 +86,14 @@ def summarize_ops(ops: Iterable[Op]) -> Incident:
     """Returns the summary of a history's ops, which may be in file order rather than in chronological order."""
     timeline, signs, incident = Timeline(window_ns=0), ClueIndex(), Incident()
     groups: dict[str | None, _Group] = {}
+    steps = ClockSteps()
     for op in ordered(op for op in ops if isinstance(op.process, str)):
         if len(incident.leaders) + len(incident.gaps) >= LEADERS_MAX:
             incident.is_complete = False
             break
-        signs.feed(op)
+        steps.feed(op, timeline.run)
+        if (clue := signs.feed(op)) and clue.group in groups:
+            groups[clue.group].hear(clue)
         for state in (event for event in timeline.feed(op) if isinstance(event, ServerTransition)):
             signs.enter(state)
             if state.is_report and state.group not in groups:
@@ -96,8 +101,7 @@ def summarize_ops(ops: Iterable[Op]) -> Incident:
             # A start or a stop affects every group.
             affected = [groups[state.group]] if state.is_report else list(groups.values())
             for group in affected:
-                if group.is_about(state):
-                    group.enter(state)
+                group.enter(state)
     incident.length_ns = timeline.now
     for group in groups.values():
         group.close()
@@ -106,6 +110,7 @@ def summarize_ops(ops: Iterable[Op]) -> Incident:
     epochs: dict[int | None, int | None] = {leader.op: leader.epoch for leader in incident.leaders}
     for gap in incident.gaps:  # the line that ended it may not have named the epoch
         gap.epoch = epochs.get(gap.new_op, gap.epoch)
+        steps.allow_for(gap)
         signs.add_hints(gap)
     incident.gaps.sort(key=lambda gap: gap.since)
     incident.flapping = sorted(_find_flapping(incident.gaps), key=lambda flapping: flapping.since)
@@ -164,6 +169,8 @@ class _Group:
 
     def enter(self, state: ServerTransition) -> None:
         """Processes a server's next state transition, which may start or end a leadership or a gap."""
+        if not self._is_about(state):
+            return
         host, before = state.host, self._states.get(state.host)
         self._states[host] = state
         self._first.setdefault(host, state)
@@ -189,6 +196,25 @@ class _Group:
         elif len(self._own) == 1 and (state.role, state.leader, state.phase) == ("FOLLOWING", None, "synchronization"):
             next(iter(self._own.values())).followers.setdefault(host, state.time)
 
+    def hear(self, clue: Clue) -> None:
+        """Processes a symptom. Two kinds show that a server still led when another had taken over."""
+        if not self._recent or self._open is not None:
+            return
+        current = self._recent[-1]
+        if clue.kind == "other-leader" and clue.peer and clue.host == current.host:
+            state = ServerTransition(clue.host, clue.time, clue.op, "FOLLOWING", clue.line)
+            self._start_leadership(state, clue.peer)
+            reports = self._unheard[clue.host] = self._reports[-1]
+            reports.leaders_next, reports.gap.is_overlap = None, True
+        elif clue.kind == "led-before" and self._is_lease and not (clue.peer or self._reports):
+            first = self._first.get(clue.host)
+            # The log begins with the name of the lock's new holder, and only then shows that this server had led.
+            if first and first.op == current.op and clue.host != current.host and clue.time - first.time <= CHRONIC_NS:
+                old = Leader(clue.host, None, first.time, first.time, clue.op, clue.host, self._name)
+                self._open_gap(first, old)
+                self._close_gap(first, current)
+                self._reports[-1].leaders_next = ServerTransition(clue.host, clue.time, clue.op, "LOOKING", clue.line)
+
     def _take_side(self, before: ServerTransition | None, state: ServerTransition, leader: Leader | None) -> None:
         """Records whether the server supports or has left the latest leader.
 
@@ -207,7 +233,7 @@ class _Group:
         is_long = self._follows_unnamed_leader(before) and state.time - before.time > UNNAMED_NS
         return state.role == "LOOKING" and (is_long or state.after_missing_lines)
 
-    def is_about(self, state: ServerTransition) -> bool:
+    def _is_about(self, state: ServerTransition) -> bool:
         """Returns True if the transition is relevant to this group.
 
         It is irrelevant if it comes from a candidate for another lease, or if a standby names a lease holder that may
@@ -272,6 +298,18 @@ class _Group:
             self._signs.find_root_cause(reports, self._rules_out_a_quorum)
             if self._imported:
                 set_length_bounds(reports, self._signs, self._imported, self._rules_out_a_quorum)
+            self._note_overlap(reports)
+
+    def _note_overlap(self, reports: GapReports) -> None:
+        """Records on the gap that the old leader stepped down only after its successor had taken over, if it did."""
+        gap, after = reports.gap, reports.leaders_next
+        if not (gap.is_failover and after and after.is_report and after.role != "LEADING"):
+            return
+        # With a quorum, the old leader usually hears of its successor a moment after the election.
+        slack_ns = 0 if self._is_lease or gap.is_overlap else SAME_TIME_NS
+        if after.time >= gap.until + slack_ns and after.op != gap.new_op and gap.began_earlier:
+            gap.demoted = after.time
+            gap.is_overlap |= self._is_lease or gap.began_unseen
 
     def _end_with_the_logs(self, reports: GapReports) -> None:
         """Sets the end of a gap that is still open when the logs end.
@@ -327,20 +365,10 @@ class _Group:
         reports = GapReports(gap, state, None, None, [], last=state)
         reports.note(None, state)
         reports.claims[state.host] = state.time
-        gap.old_leader = self._signs.predecessor(leader) or self._likely_old_leader(leader)
-        if gap.old_leader or self._signs.vanished(gap):
+        gap.old_leader = self._signs.predecessor(leader)
+        if gap.old_leader:
             self._incident.gaps.append(gap)
             self._reports.insert(0, reports)
-
-    def _likely_old_leader(self, leader: Leader) -> str | None:
-        """Returns the only server that gave up its old role well after this leader had a follower, or None.
-
-        That server was probably the previous leader.
-        """
-        joined = min(leader.followers.values(), default=self._timeline.now)
-        hosts = [host for host, first in self._first.items() if first.role == "LOOKING" and first.time > joined]
-        is_late = len(hosts) == 1 and self._first[hosts[0]].time > joined + 2 * SECOND_NS
-        return hosts[0] if is_late and hosts[0] != leader.host else None
 
     def _has_joined(self, state: ServerTransition, gap: LeaderGap) -> bool:
         """Returns True if the state shows that the server joined an unnamed leader during this gap.

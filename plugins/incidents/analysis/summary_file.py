@@ -103,6 +103,16 @@ class LeaderGap(LeaderChange):
     is_uncertain: bool = False
     """Whether the time from `since` to `until` says little about its length, so that only the bounds count."""
 
+    demoted: Time | None = None
+    """When the old leader logged that it no longer led, if that was after its successor had taken over."""
+    is_overlap: bool = False
+    """Whether the old leader still led when its successor took over, and no line shows a time without a leader."""
+
+    @property
+    def is_failover(self) -> bool:
+        """Whether one known server replaced another as the leader."""
+        return None not in (self.old_leader, self.new_leader) and self.old_leader != self.new_leader
+
     @property
     def weight_ns(self) -> int:
         """The length by which gaps are ranked: the lower bound if the gap is uncertain, else the displayed length."""

@@ -27,6 +27,7 @@ The rules:
 4.  There is no fault without evidence. A leader that resigned, or failed in a way that we cannot inject, gets no
     fault. Neither does an address that never answered and was then removed from the configuration.
 5.  The schedule has to run. If our setup of the system does not support a fault, the most similar fault replaces it.
+6.  A Sentinel is neither the primary that it watches nor a replica, so its faults target a Sentinel.
 """
 
 from __future__ import annotations
@@ -132,6 +133,8 @@ class Absence:
     """Whether any other absence at about the same time would explain this absence."""
     led: bool = False
     moved_the_lead: bool = False
+    is_watcher: bool = False
+    """Whether the server only watches the primary."""
     unnoticed_s: float = 0.0
     """How long the fault has to last before a log shows it."""
     least_s: float = 1.0
@@ -176,6 +179,9 @@ def write(folder: Path, incident: Incident) -> None:
         elif absence.type == "disk-slow" and absence.led:
             absence.params["delay_ms"] = max(absence.params["delay_ms"], round(1500 * detect_s))
             absence.least_s = 1.5 * detect_s
+    failovers = sum(gap.is_failover for gap in incident.gaps)
+    if (left_out := failovers - sum(absence.moved_the_lead for absence in absences)) > 0 and not incident.labels:
+        remark = f"It has no fault for {left_out} of the {plural(failovers, 'failover')} in the logs. {remark}"
     longest = max(incident.gaps, key=lambda gap: gap.length_ns, default=None)
     text = _schedule(absences, longest.since / 1e9 if longest else 0, remark)
     files.write_atomically(folder / GUESS_NAME, text.encode())
@@ -271,6 +277,8 @@ class _Logs:
 
         For example, a leader that has lost its quorum looks isolated.
         """
+        if not self._has_followers:  # a watcher's failure does not explain the primary's
+            others = [other for other in others if (other.host in self._own) == (absence.host in self._own)]
         margin_s = NOTICE_S if absence.is_uncertain else 0
         gone = {other.host for other in others if other.since_s - NEAR_S <= absence.since_s <= other.end_s + margin_s}
         if absence.is_uncertain:
@@ -279,10 +287,12 @@ class _Logs:
 
     def _set_role(self, absence: Absence) -> None:
         """Sets whether the absent server was the leader, and whether its absence caused a leader change."""
+        absence.is_watcher = not self._has_followers and absence.host in self._own
+        if absence.is_watcher:
+            return
         for gap in self._incident.gaps:
             before_s = NEAR_S if self._group in (None, gap.group) else NOTICE_S
             may_have_led = gap.old_leader == absence.host or (gap.old_leader is None and gap.cause == "disconnected")
-            may_have_led |= self._incident.is_about_primaries and self._is_due_to_leader(gap)  # a host may have both
             if may_have_led and -before_s <= gap.since / 1e9 - absence.since_s <= NOTICE_S:
                 absence.led = True
                 absence.moved_the_lead |= gap.new_leader not in (None, absence.host)
@@ -366,7 +376,8 @@ class _Logs:
             ]
             evidence = f'had a hostname that did not resolve: "{shorten(first.line, QUOTE_MAX)}"'
             host, until_s = hosts.pop() if len(hosts) == 1 else "A server", max([events[-1].at_s, *ends_s])
-            yield Absence(host, first.at_s, until_s, "dns", evidence, params={"answer": answer})
+            is_watcher = not self._has_followers and host in self._own
+            yield Absence(host, first.at_s, until_s, "dns", evidence, is_watcher=is_watcher, params={"answer": answer})
 
     def _restarts(self, host: str) -> Iterator[Absence]:
         """Yields an absence for each restart of the host, and for a final shutdown."""
@@ -467,7 +478,7 @@ class _Logs:
             absence.type = _NO_FAULT if gap.cause in ("unknown", "unresolved") else absence.type
             if gap.cause == "unreachable":
                 absence.evidence, absence.alternatives = (
-                    "logged nothing, and the other servers lost contact with it",
+                    "lost contact with another server, and no line of its own says why",
                     ("kill", "pause"),
                 )
             if gap.is_partial and absence.type == "partition":
@@ -520,15 +531,15 @@ class _Logs:
         """Returns the absence of a host that logged nothing: a kill if connections closed, else a partition."""
         back = (event.at_s for event in _between(self._about[host], since_s + NEAR_S) if event.kind == "peer-back")
         if was_closed:
-            evidence = "logged nothing, and connections to it were closed or refused"
+            evidence = "had its connections closed or refused, and no line of its own says why"
             return Absence(host, since_s, next(back, None), "kill", evidence, ("stop", "refuse"))
-        evidence = "logged nothing, and the other servers stopped hearing from it"
+        evidence = "stopped answering another server, and no line of its own says why"
         return Absence(host, since_s, next(back, None), "partition", evidence, ("pause", "host-kill"))
 
     def _absences_seen_by_peers(self, host: str) -> Iterator[Absence]:
         """Yields an absence for each period after the first election in which other servers lost the host."""
         own, leaders = self._own[host], self._incident.leaders
-        next_s = leaders[0].since / 1e9 + NEAR_S if leaders else 0.0
+        next_s = leaders[0].since / 1e9 + NEAR_S if leaders and self._has_followers else 0.0
         if self._is_placeholder(host):
             return
         for lost in self._about[host]:
@@ -733,15 +744,20 @@ def _target_keys(absence: Absence, earlier: list[Absence]) -> dict[str, str]:
 
 def _targets(absence: Absence, earlier: list[Absence]) -> str:
     """Returns a fault's `targets` selector: a role, preferring an earlier fault's server if the incident did."""
-    last_ids = {other.host: f"@f{number}" for number, other in enumerate(earlier, 1) if other.type != "dns"}
+    role = "sentinel" if absence.is_watcher else "follower"
+    last_ids = {
+        other.host: f"@f{number}"
+        for number, other in enumerate(earlier, 1)
+        if other.type != "dns" and other.is_watcher == absence.is_watcher
+    }
     others = [other.host for other in earlier if other.end_s > absence.since_s and other.host != absence.host]
     away = [last_ids[host] for host in others if host in last_ids]
     if absence.led:
         return "leader"
     if absence.host in last_ids:
-        return f"follower preferring {last_ids[absence.host]}"
+        return f"{role} preferring {last_ids[absence.host]}"
     others = list(dict.fromkeys(away)) or list(last_ids.values())[-1:]
-    return f"follower except {' and '.join(others)}" if others else "follower"
+    return f"{role} except {' and '.join(others)}" if others else role
 
 
 def _explanation(absence: Absence) -> str:

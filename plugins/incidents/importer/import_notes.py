@@ -204,7 +204,7 @@ def caveats(imported: Imported, ensemble: IncidentCluster, calendar: Calendar) -
             yield (
                 f"The timestamps in the log of {server.host} jump back from {calendar.format(step[0])} to "
                 f"{calendar.format(step[1])}, so times and durations around that point may be wrong. If daylight "
-                "saving time ended then, pass --zone."
+                "saving time ended then, pass --zone. If another server's log begins there, put it in its own file."
             )
         own = (name for part in server.parts for names, is_self in part.aliases.items() if is_self for name in names)
         addresses = list(dict.fromkeys(match[0] for match in map(_ADDRESS.match, own) if match))

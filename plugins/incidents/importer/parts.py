@@ -8,16 +8,15 @@ The rules:
 1.  A line that names its writer belongs to that writer's part.
 2.  Any other line belongs to the same part as the previous line.
 3.  At the start of a channel, and where time goes backward, lines wait for the next line that names its writer. If no
-    line does, they begin a new part if they are about as old as the last part's first lines. Otherwise the clock of
-    the last part stepped back.
+    line does, they begin a new part only if their server gives itself other names than the last part's server did.
+    Otherwise the clock of the last part stepped back. Times alone never prove a second server.
 4.  Where servers are interleaved, rule 2 is a guess. No violation is ever reported on the basis of such a line.
 5.  Lines that a part repeats in order, as after `kubectl logs >> file`, are read once.
 6.  A writer that is named by its address may have a new address after a restart, as a pod does. It is the same server.
 7.  If a server loses its role or its leader, the last unrecognized warnings before that are kept. So are the first
     unrecognized warnings while it has no leader, or waits for a leadership transfer.
 8.  If a server loses its leader and immediately sees that leader working, the loss is undone. Only a lock was free.
-9.  Every server may have the same wildcard address. If a log begins again under such a name, it is
-    another server's log.
+9.  Every server may have the same wildcard address. Such a name counts as no name in rule 3.
 
 Example: in `cat zk1.log zk2.log`, time goes backward where the second file begins. Its first lines name no writer, so
 they wait until "Starting quorum peer, myid=2".
@@ -31,7 +30,8 @@ import re
 from array import array
 from bisect import insort
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
@@ -431,8 +431,9 @@ class LogPart:
             self.leader_changes += 1
 
     def _may_have_led(self, group: str | None) -> bool:
-        """Returns True if a leadership from before the log began can still be discovered in the group."""
-        return not self._has_started and (group not in self._has_led if group else not self._has_led)
+        """Returns True if a leadership from before the log began can still be discovered, or may still last."""
+        is_new = group not in self._has_led if group else not self._has_led
+        return not self._has_started and (is_new or not self.state_times)
 
     def _take_names(self, report: ServerNames, is_uncertain: bool) -> None:
         """Records the aliases, the release and the cluster id that a line gives for a server."""
@@ -526,6 +527,8 @@ class LogPart:
         first = self._bursts.get(key)
         if first is not None and 0 <= self.last - first.at < BURST_NS:
             first.value["count"] = first.value.get("count", 1) + 1
+            if f == "symptom":
+                first.value["span_ns"] = self.last - first.at
         else:
             self._bursts[key] = self._add(at, line_at, f, value)
 
@@ -592,6 +595,11 @@ def _release(text: str) -> str:
     return re.split(r"[^\w.+~-]", text[:40], maxsplit=1, flags=re.ASCII)[0]
 
 
+def _own_names(aliases: Iterable[Sequence[str]]) -> set[str]:
+    """Returns those of a server's names for itself that tell it apart from other servers."""
+    return {name for names in aliases for name in names if name and name != SELF and not is_wildcard_address(name)}
+
+
 class _Splitter:
     """Divides one channel into the parts of one system."""
 
@@ -653,9 +661,9 @@ class _Splitter:
     def _part_of(self, writer: str) -> LogPart:
         """Returns the part of this writer, creating it if necessary, and detects interleaved servers."""
         part, current = self._parts.get(writer), self._part
-        if part is not None and is_wildcard_address(writer) and self._begins_again(part):
+        if part is not None and is_wildcard_address(writer) and self._is_another_server(part):
             part = None  # as in `cat a.log b.log`, where both servers log this address
-        elif part is None and current is not None and current.writer is None and not self._begins_again(current):
+        elif part is None and current is not None and current.writer is None and not self._is_another_server(current):
             part, current.writer = current, writer
         elif part is None and current is not None and current.is_starting and ":" in writer and not self._is_unsure:
             part = self._new_part(writer)
@@ -670,9 +678,17 @@ class _Splitter:
         at = next((at for _, _, at in self._waiting if at is not None), self._at)
         return (at and at.wall_ns) or 0
 
-    def _begins_again(self, part: LogPart) -> bool:
-        """Returns True if the waiting lines go back to the part's first quarter, as a new log would."""
-        return self._is_unsure and not self._log.name and self._first_time() < (3 * part.first + part.last) // 4
+    def _is_another_server(self, part: LogPart) -> bool:
+        """Returns True if the writer of the waiting lines and the part's writer name themselves, and share no name."""
+        if not self._is_unsure or self._log.name:
+            return False
+        known = _own_names(names for names, is_self in part.aliases.items() if is_self)
+        reader, reports = self.log_format.reader(SELF), list[object]()
+        for record, _, at in self._waiting if known else []:
+            with suppress(Exception):  # a plug-in's reader: whatever it raises, it did not understand
+                reports += reader.read(record, at or HostTime())
+        new = _own_names(report.names for report in reports if isinstance(report, ServerNames) and report.is_self)
+        return bool(new) and new.isdisjoint(known)
 
     def _new_part(self, writer: str | None) -> LogPart:
         """Creates a part that begins with the waiting lines. `writer` is None if it is unknown."""
@@ -698,7 +714,7 @@ class _Splitter:
             self._waiting = []
         elif self._waiting:
             part = self._part
-            is_new = part is None or (not self._is_interleaved and self._begins_again(part))
+            is_new = part is None or (not self._is_interleaved and self._is_another_server(part))
             self._switch(self._new_part(None) if part is None or is_new else part)
 
 

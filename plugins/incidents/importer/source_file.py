@@ -176,7 +176,7 @@ def reason_of(error: OSError | NotALog) -> str:
 def _is_newest_first(records: Iterable[Record]) -> bool:
     """Returns True if time runs backward between most consecutive records of each writer.
 
-    A few backward steps are normal, because of threads and clock adjustments.
+    A few backward steps are normal, because of threads and clock adjustments. A single one never proves the order.
     """
     last_ns: dict[str, int] = {}
     forward = backward = 0
@@ -191,7 +191,7 @@ def _is_newest_first(records: Iterable[Record]) -> bool:
                 forward += 1
             elif step_ns < 0:
                 backward += 1
-    return backward > 3 * forward
+    return backward > max(1, 3 * forward)
 
 
 def _with_traces_reversed(lines: Iterable[Line]) -> Iterator[Line]:

@@ -15,14 +15,14 @@ from onethrone.plugins.incidents.analysis.causes import ROOTS, origin_of, reason
 from onethrone.plugins.incidents.analysis.summary_file import Clue, Incident, LeaderGap
 from onethrone.plugins.incidents.report.next_steps import steps_after_import
 from onethrone.plugins.incidents.report.view import IncidentView, incident_view
-from onethrone.plugins.incidents.report.wording import QUOTE_MAX, gap_length, notable_gap
+from onethrone.plugins.incidents.report.wording import EXCERPT_NS, QUOTE_MAX, notable_gap
 
 ROWS_MAX = 16
 BRIEF_MAX = 3
 """Maximum number of additional gaps, and of lines of evidence, in the brief text."""
 NO_GUESS = "No schedule was guessed, because the logs show no fault that Onethrone can inject."
 _SERIOUS = {"disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved"}
-_SERIOUS |= {"store-denied", "store-error", "store-lost", "failover-failed"}
+_SERIOUS |= {"store-denied", "store-error", "store-lost", "lock-lost", "resigns", "failover-failed"}
 """The symptoms that the brief text shows even if no gap is near."""
 
 
@@ -34,10 +34,10 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
     gap = gap if gap and not (gap.is_routine and gap.new_leader) else None
     files = plural(sum(bool(file.servers) for file in view.files), "file")
     caveat, others = _main_caveat(view, verdict), _other_gaps(gap, view.incident)
-    headline, unfinished = view.verdict_text if is_failed else view.headline, view.wording.unfinished_transfer()
+    headline = view.verdict_text if is_failed else view.headline
     rows = {
         "Evidence": [*proof_lines(path, verdict, view)][:BRIEF_MAX],
-        "Also": ["" if unfinished == headline else unfinished, view.wording.placeholders()],
+        "Also": [*view.wording.other_facts(), _left_out([gap, *others], view.incident)],
         "Log lines": _log_lines(gap, others, view),
         "Guess": [*_guesses(gap, others, view)],
         "Logs": [f"{files} (system: {view.system}), {view.span}"],
@@ -50,12 +50,24 @@ def brief(path: Path, verdict: Verdict, incident: Incident | None = None) -> str
 
 
 def _other_gaps(main: LeaderGap | None, incident: Incident) -> list[LeaderGap]:
-    """Returns the longest gap of each cause, other than the main gap, in chronological order."""
+    """Returns the gaps other than the main gap in chronological order, or the longest of each cause if too many."""
     gaps = sorted(incident.gaps, key=lambda gap: gap.weight_ns)
     others = [gap for gap in gaps if gap is not main and gap.old_leader and not gap.is_routine]
-    longest = [*{gap.cause: gap for gap in others}.values()]
+    longest = others if len(others) <= BRIEF_MAX else [*{gap.cause: gap for gap in others}.values()]
     longest.sort(key=lambda gap: (gap.cause in ("unknown", main and main.cause), -gap.weight_ns))
     return sorted(longest[:BRIEF_MAX], key=lambda gap: gap.since)
+
+
+def _left_out(shown: list[LeaderGap | None], incident: Incident) -> str:
+    """Returns a sentence that counts the gaps which the brief text does not describe, or "" if there are none."""
+    rest = [gap for gap in incident.gaps if gap not in shown and not gap.is_routine]
+    # An excerpt usually begins with a server that does not know its leader yet.
+    rest = [gap for gap in rest if gap.old_leader or gap.length_ns > EXCERPT_NS or gap is not incident.gaps[0]]
+    failovers = sum(gap.is_failover for gap in rest)
+    counts = [plural(failovers, "failover")] if failovers else []
+    if len(rest) > failovers:
+        counts.append(plural(len(rest) - failovers, "other leader change or outage", "other leader changes or outages"))
+    return f"This summary leaves out {' and '.join(counts)} (use -v to see more)." if counts else ""
 
 
 def _log_lines(main: LeaderGap | None, others: list[LeaderGap], view: IncidentView) -> list[str]:
@@ -64,6 +76,7 @@ def _log_lines(main: LeaderGap | None, others: list[LeaderGap], view: IncidentVi
     for gap in filter(None, [main, *others]):
         clues += [clue for clue in gap.clues if clue.line][:1]
     if main:
+        clues += [clue for clue in main.clues if clue.line] if main.is_overlap else []
         clues += main.hints
     symptoms = [total.first for total in view.incident.symptoms]
     errors = [clue for clue in symptoms if clue.kind in _SERIOUS or (clue.kind == "transfer" and main is None)]
@@ -85,7 +98,7 @@ def _guesses(main: LeaderGap | None, others: list[LeaderGap], view: IncidentView
         yield view.wording.cause(main)
     yield view.wording.failed_failsafe()
     for gap in others:
-        yield f"{view.clock.second(gap.since)} no leader for {gap_length(gap)}. {view.wording.cause(gap)}"
+        yield f"{view.clock.second(gap.since)} {view.wording.summary_of(gap)} {view.wording.cause(gap)}"
 
 
 def _main_caveat(view: IncidentView, verdict: Verdict) -> str:
@@ -166,7 +179,7 @@ def _change_lines(view: IncidentView) -> Iterator[str]:
     for row in view.changes.rows:
         group, at, length = f"{row.group}: " if row.group else "", clock.time(row.change.since), row.durations[-1]
         if isinstance(gap := row.change, LeaderGap):
-            yield f"{at}  {group}no leader for {' '.join(filter(None, [length.text, length.note]))}."
+            yield f"{at}  {group}{view.wording.summary_of(gap, length.note)}"
             first = [clue for clue in gap.clues if clue.line and gap.cause != "start"][:1]
             for clue in sorted([*first, *gap.hints], key=lambda clue: clue.time):
                 yield f"{'':{len(at)}}    {clock.time(clue.time)} {view.wording.clue(clue)}"

@@ -20,6 +20,7 @@ from onethrone.plugins.incidents.analysis.causes import ROOTS
 from onethrone.plugins.incidents.analysis.summarize import summarize_history
 from onethrone.plugins.incidents.analysis.summary_file import FILE_NAME, Clue, Incident, Leader, LeaderGap, SymptomCount
 from onethrone.plugins.incidents.imported import Imported, ImportedClock, ImportedFile, hosts_without_logs, imported_of
+from onethrone.plugins.incidents.log_formats import LOCK_SYSTEMS, SERVER_WORDS
 from onethrone.plugins.incidents.report.wall_clock import WallClock
 from onethrone.plugins.incidents.report.wording import SIGNS, Wording, gap_bounds, gap_length, notable_gap
 
@@ -102,14 +103,14 @@ def incident_view(
     end = max(incident.length_ns, round(verdict.run["length_s"] * 1e9))
     clock = WallClock.of(imported, end)
     hosts = {*run.ensemble, *(leader.host for leader in incident.leaders)}
-    wording, gap = Wording(incident, run.words, clock, hosts), notable_gap(incident)
+    server, has_lock = SERVER_WORDS.get(imported.system, "server"), imported.system in LOCK_SYSTEMS
+    wording = Wording(incident, run.words, clock, hosts, server=server, has_lock=has_lock)
+    gap = notable_gap(incident)
     headline = wording.headline()
     flapping = [text for burst in incident.flapping[:rows_max] if (text := wording.flapping(burst)) != headline]
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
     year = f" {clock.date[:4]}" if clock.has_days else ""
     details = [wording.details()]
-    if wording.unfinished_transfer() != headline:
-        details.append(wording.unfinished_transfer())
     if not incident.is_complete:
         details.append(
             f"The logs contain too many elections, so this summary stops at {clock.second(incident.length_ns)}. "
@@ -125,7 +126,7 @@ def incident_view(
         flapping,
         _explanation(gap, incident, wording) if gap else NO_EXPLANATION,
         gap.group if gap else None,
-        gap if gap and not gap.is_routine else None,
+        gap if gap and not (gap.is_routine or gap.is_overlap) else None,
         gap_length(gap, SIGNS) if gap else "",
         gap_bounds(gap) if gap else "",
         _table(incident, flapping, wording, run, clock, rows_max),
@@ -202,6 +203,8 @@ def _with_gap(row: ChangeRow, gap: LeaderGap, wording: Wording, run: RunOp, cloc
         leader, notes = "", ["as far as the logs show" if gap.fades_out else "until the end of the logs"]
     bounds = "" if gap.is_routine or not gap_bounds(gap) else f"({gap_bounds(gap)})"
     length = DurationCell(gap_length(gap), " ".join(filter(None, [_uncertainty(gap, imported), bounds])))
+    if gap.is_overlap:
+        length = DurationCell("none shown", "(possible overlap)")
     return row._replace(
         why=wording.cause(gap), quotes=_quotes(gap, wording, clock), durations=[length], leader=leader, notes=notes
     )
@@ -229,7 +232,7 @@ def _quotes(gap: LeaderGap, wording: Wording, clock: WallClock) -> list[Quote]:
 def _how_it_led(leader: Leader, run: RunOp, clock: WallClock) -> list[str]:
     """Returns a list with at most one note: how long the server led, and which follower's log says so."""
     length = "until the end of the logs" if leader.until is None else f"for {duration(leader.until - leader.since)}"
-    length = f"last seen at {clock.time(leader.until)}" if leader.ends_unseen and leader.until is not None else length
+    length = f"until at least {clock.time(leader.until)}" if leader.ends_unseen and leader.until is not None else length
     witness = "" if leader.seen_by == leader.host else f"according to {visible(leader.seen_by)}"
     text = ", ".join(filter(None, [length if run.standing_leader else "", witness]))
     return [text] if text else []
@@ -264,7 +267,7 @@ def _explanation(gap: LeaderGap, incident: Incident, wording: Wording) -> Explan
         text = f"{name} takes over." if is_own else f"{visible(gap.clocks[-1])} follows {name}."
         lines.append(ExplanationLine(gap.until, text, leader.op, leader.host if is_own else gap.clocks[-1]))
     if gap.began_unseen and gap.last_seen is not None and gap.last_seen < gap.since:
-        lines.append(ExplanationLine(gap.last_seen, visible(f"{gap.old_leader} is last seen as leader."), None, None))
+        lines.append(ExplanationLine(gap.last_seen, visible(f"{gap.old_leader} is still the leader."), None, None))
     lines.sort(key=lambda line: line.time)
     bursts = (
         burst for burst in incident.flapping if burst.group == gap.group and burst.since <= gap.since <= burst.until
@@ -392,10 +395,10 @@ def _missing_logs_text(run: RunOp, incident: Incident) -> str:
     """Returns sentences on whose logs are missing and what that leaves uncertain, or "" if there are none."""
     hosts = hosts_without_logs(run)
     names = join_with_and(hosts if len(hosts) <= 5 else [*hosts[:4], plural(len(hosts) - 4, "other")])
-    if len(hosts) > 1:
-        sentence = f"There are no logs from servers {names}. They appear only in other servers' logs."
-    else:
-        sentence = f"There is no log from server {names}. It appears only in other servers' logs."
+    # A log that does not name its writer may be from one of them.
+    sentence = (
+        f"The logs mention {names}, but no log is known to be from {'them' if len(hosts) > 1 else 'that server'}."
+    )
     is_unconfirmed = (hosts or len(run.ensemble) < 2) and any(leader.until is None for leader in incident.leaders)
     caveat = (
         "Servers can learn of a leader change late, so the last few seconds are uncertain." if is_unconfirmed else ""

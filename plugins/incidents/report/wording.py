@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from onethrone.checker.text.plural import join_with_and, plural
@@ -13,6 +14,8 @@ from onethrone.plugins.incidents.report.causes import CLAUSES
 from onethrone.plugins.incidents.report.wall_clock import WallClock
 
 QUOTE_MAX = 140
+NAMED_MAX = 3
+"""Maximum number of servers that a list in a summary names."""
 INSTANT_NS = 20_000_000
 """A gap this short is only the election. If the old leader failed unseen, that says nothing about its length."""
 IDLE_NS = 120_000_000_000
@@ -42,12 +45,12 @@ _UNQUOTED = {
 def notable_gap(incident: Incident) -> LeaderGap | None:
     """Returns the main gap, which the report opens with, or None if there are no gaps.
 
-    This is the longest gap, except that routine gaps and gaps that only some servers saw rank last.
+    A possible overlap ranks first, and then the longest gap. Routine gaps and those that only some saw rank last.
     """
 
-    def rank(gap: LeaderGap) -> tuple[bool, bool, bool, int]:
+    def rank(gap: LeaderGap) -> tuple[bool, bool, bool, bool, int]:
         is_loss = gap.old_leader is not None or gap.length_ns > EXCERPT_NS
-        return not gap.is_routine, is_loss, not gap.is_partial, gap.weight_ns
+        return gap.is_overlap, not gap.is_routine, is_loss, not gap.is_partial, gap.weight_ns
 
     return max(incident.gaps, key=rank, default=None)
 
@@ -101,8 +104,19 @@ def _headline_length(gap: LeaderGap) -> str:
 class Wording:
     """Writes the sentences about one incident, using its system's vocabulary and the wall-clock times of its logs."""
 
-    def __init__(self, incident: Incident, words: Vocabulary, clock: WallClock, hosts: Collection[str]) -> None:
+    def __init__(
+        self,
+        incident: Incident,
+        words: Vocabulary,
+        clock: WallClock,
+        hosts: Collection[str],
+        *,
+        server: str = "server",
+        has_lock: bool = False,
+    ) -> None:
+        """`server` is what the writers of the logs are called. `has_lock` says that a leader holds a lock."""
         self._incident, self._words, self._clock, self._hosts = incident, words, clock, hosts
+        self._server, self._has_lock = server, has_lock
 
     def headline(self) -> str:
         """Returns one sentence that summarizes the incident."""
@@ -111,6 +125,7 @@ class Wording:
         if (
             flapping
             and gap
+            and not gap.is_overlap
             and (flapping.since <= gap.since <= flapping.until or gap.weight_ns < flapping.leaderless_ns)
         ):
             return self.flapping(flapping)
@@ -120,8 +135,10 @@ class Wording:
             return self.unfinished_transfer()
         led = [total for total in incident.symptoms if total.first.kind == "led-before"]
         if led and not incident.leaders:
-            seen = f"{led[-1].first.host} was last seen as {leader} at {self._clock.second(led[-1].last_time)}"
-            return self._group_sentence(None, f'{seen}, and logged "{visible(shorten(led[-1].first.line, QUOTE_MAX))}"')
+            last = max(led, key=lambda total: total.last_time)
+            seen = f"{last.first.host} was last seen as {leader} at {self._clock.second(last.last_time)}"
+            quote = visible(shorten(last.first.line, QUOTE_MAX))
+            return self._group_sentence(None, f'{seen}; only a {leader} logs lines such as "{quote}"')
         if not incident.leaders:
             return f"The logs show no confirmed {leader}."
         return self._leaders_headline()
@@ -143,68 +160,104 @@ class Wording:
         if failed := next((total.first for total in incident.symptoms if total.first.kind == "failover-failed"), None):
             return self._group_sentence(failed.group, f"a failover failed at {self._clock.second(failed.time)}")
         if lost := next((own for own in reversed(incident.leaders) if own.ends_unseen), None):
-            seen = f"{self.leader(lost)} was last seen as {leader} at {self._clock.second(lost.until or 0)}"
+            seen = f"{self.leader(lost)} was still {leader} at {self._clock.second(lost.until or 0)}"
             return self._group_sentence(lost.group, f"{seen}; the logs do not show who was {leader} after that")
-        if len(incident.leaders) > 1 and len({leader.group for leader in incident.leaders}) == len(incident.leaders):
-            each, starts = plural(len(incident.leaders), self._words.group), {gap.new_op for gap in incident.gaps}
-            new = [own.since for own in incident.leaders if own.op not in starts and not incident.is_about_primaries]
-            if not new:
-                return f"Each of the {each} kept its {leader}."
+        groups, at = len({own.group for own in incident.leaders}), self._clock.second(last.since)
+        if groups < len(incident.leaders):
+            clause = f"the logs name {plural(len(incident.leaders), leader, self._words.leaders)}"
+            return self._group_sentence(last.group, f"{clause}; the last is {self.leader(last)}, first seen at {at}")
+        # A follower also names its leader when it reconnects, so a leader's first line need not be its election.
+        if groups > 1:
             return (
-                f"Each of the {each} elected a {leader}, starting at {self._clock.second(new[0])}. The logs show no "
-                f"earlier {leader}."
+                f"The logs name one {leader} for each of the {plural(groups, self._words.group)}, and show no failover."
             )
-        at = self._clock.second(last.since)
-        if len(incident.leaders) > 1:
-            return self._group_sentence(
-                last.group,
-                f"the logs show {len(incident.leaders)} elections; {self.leader(last)} won the last one at {at}",
-            )
+        if incident.is_about_primaries and all(total.first.kind != "primary-back" for total in incident.symptoms):
+            return self._group_sentence(last.group, f"the {leader}, {last.host}, was never reported down")
         return self._group_sentence(
-            last.group, f"{self.leader(last)} is the only {leader} in the logs, starting at {at}"
+            last.group, f"{self.leader(last)} is the only {leader} in the logs, first seen at {at}"
         )
 
     def _gap_headline(self, gap: LeaderGap) -> str:
         """Returns the headline's clause about a gap, according to how the gap began and ended."""
         leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
-        who = f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"there was no {leader}"
+        if gap.is_overlap:
+            return f"{self._overlap(gap)}. There may have been two {self._words.leaders}"
         if gap.began_unseen and gap.last_seen is not None:
-            seen = f"{gap.old_leader} was last seen as {leader} at {self._clock.second(gap.last_seen)}"
-            successor = (
-                f"{gap.new_leader} had taken over by {self._clock.second(gap.until)}, after {length} without a {leader}"
-            )
-            return f"{seen}; {successor}" if gap.new_leader else f"{seen}, and the logs show no successor"
+            seen = f"{gap.old_leader} was still {leader} at {self._clock.second(gap.last_seen)}"
+            if gap.new_leader is None:
+                return f"{seen}, and the logs show no successor"
+            wait = "" if gap.figure_ns is None else f", after {length} without a {leader}"
+            return f"{seen}; {self._successor(gap, gap.new_leader, gap.until)}{wait}"
         if gap.has_unnamed_successor or gap.is_same_leadership:
             sequel = (
                 f"then {gap.new_leader} continued as {leader}"
                 if gap.new_leader
                 else f"the logs do not name the next {leader}"
             )
-            return f"{who} for {length}, starting at {at}; {sequel}"
-        if gap.new_leader is None:
-            successors = (own for own in self._incident.leaders if own.group == gap.group and own.since > gap.until)
-            if later := next(successors, None):
-                lost = f"{gap.old_leader} lost leadership" if gap.old_leader and not gap.is_partial else who
-                return (
-                    f"{lost} at {at}, and the outage lasted {length}; {later.host} had taken over by "
-                    f"{self._clock.second(later.since)}"
-                )
-            is_end = not (gap.length_ns or gap.is_partial)
-            if gap.old_leader and (gap.cause == "stopped" or is_end or gap.seen_by == [gap.old_leader]):
-                return f"{gap.old_leader} stopped being {leader} at {at}, and the logs show no successor"
-            faded = f"{who} for {length}, starting at {at}; the logs do not show how the outage ended"
-            return faded if gap.fades_out else f"{who} from {at} until the end of the logs"
-        return self._failover_headline(gap)
+            return f"{self._who_had_none(gap)} for {length}, starting at {at}; {sequel}"
+        return self._failover_headline(gap) if gap.new_leader else self._open_gap_headline(gap)
+
+    def _open_gap_headline(self, gap: LeaderGap) -> str:
+        """Returns the headline's clause about a gap whose end the logs do not show."""
+        leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
+        who = self._who_had_none(gap)
+        successors = (own for own in self._incident.leaders if own.group == gap.group and own.since > gap.until)
+        if later := next(successors, None):
+            lost = f"{gap.old_leader} lost leadership" if gap.old_leader and not gap.is_partial else who
+            outage = "" if gap.figure_ns is None else f", and the outage lasted {length}"
+            return f"{lost} at {at}{outage}; {self._successor(gap, later.host, later.since)}"
+        is_end = not (gap.length_ns or gap.is_partial or self._incident.is_about_primaries)
+        if gap.old_leader and (gap.cause == "stopped" or is_end or gap.seen_by == [gap.old_leader]):
+            return f"{gap.old_leader} stopped being {leader} at {at}, and the logs show no successor"
+        faded = f"{who} for {length}, starting at {at}; the logs do not show how the outage ended"
+        return faded if gap.fades_out else f"{who} from {at} until the end of the logs"
+
+    def _who_had_none(self, gap: LeaderGap) -> str:
+        """Returns a clause that says who had no leader: some servers, or the whole cluster."""
+        leader = self._words.leader
+        return f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"there was no {leader}"
+
+    def _successor(self, gap: LeaderGap, host: str, time: int) -> str:
+        """Returns a clause about the server that led by this time, after a gap. It may be the old leader."""
+        verb = f"was {self._words.leader} again" if host == gap.old_leader else "had taken over"
+        return f"{host} {verb} by {self._clock.second(time)}"
+
+    def _overlap(self, gap: LeaderGap) -> str:
+        """Returns a clause about a successor that took over before the old leader stepped down."""
+        verb = "held the lock" if self._has_lock else "had taken over"
+        takeover = f"{gap.new_leader} {verb} by {self._clock.second(gap.until)}"
+        if gap.demoted is None:
+            return f"{takeover}, but the logs do not show {gap.old_leader} stepping down"
+        return f"{takeover}, but {gap.old_leader} did not step down until {self._clock.second(gap.demoted)}"
+
+    def summary_of(self, gap: LeaderGap, note: str = "") -> str:
+        """Returns a short sentence about a gap, with a `note` on its length. It claims no outage that no line shows."""
+        if gap.is_overlap:
+            text = self._overlap(gap)
+        elif gap.is_failover and gap.figure_ns is None:
+            text = f"{gap.new_leader} replaced {gap.old_leader}"
+        elif gap.old_leader in gap.seen_by and gap.figure_ns is None:
+            text = f"{gap.old_leader} stopped being {self._words.leader}"
+        else:
+            is_own_view = gap.is_partial or gap.figure_ns is None
+            who = f"{join_with_and(gap.seen_by[:3])} had " if is_own_view and gap.seen_by else ""
+            text = f"{who}no leader for {gap_length(gap)}"
+        return visible(f"{text} {note}." if note and not gap.is_overlap else f"{text}.")
 
     def _failover_headline(self, gap: LeaderGap) -> str:
         """Returns the headline's clause about a gap that ended with the election of a known leader."""
         leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
         if gap.old_leader is None:
             wait = f", after {length} without a {leader}" if (gap.figure_ns or 0) >= INSTANT_NS else ""
+            if gap.ended_earlier and gap.clocks[-1] == gap.new_leader:
+                return f"{gap.new_leader} was {leader} by {self._clock.second(gap.until)}{wait}"
+            if gap.ended_earlier:  # a follower names its leader after an election, but also after a reconnect
+                return f"{gap.clocks[-1]} followed {gap.new_leader} at {self._clock.second(gap.until)}{wait}"
             return f"{gap.new_leader} became {leader} at {self._clock.second(gap.until)}{wait}"
         successor = "it was reelected" if gap.new_leader == gap.old_leader else f"{gap.new_leader} took over"
-        if (gap.began_earlier or gap.ended_earlier) and (gap.figure_ns or 0) < INSTANT_NS and not gap.is_uncertain:
-            return f"{gap.old_leader} lost leadership at {at}, and {successor}"
+        is_instant = (gap.began_earlier or gap.ended_earlier) and (gap.figure_ns or 0) < INSTANT_NS
+        if gap.figure_ns is None or (is_instant and not gap.is_uncertain):
+            return f"{gap.old_leader} had lost leadership by {at}, and {successor}"
         proviso = (
             ", assuming that the servers' clocks agree"
             if len(gap.clocks) > 1 and gap.figure_ns and _needs_clocks(gap)
@@ -227,16 +280,65 @@ class Wording:
         )
         failed = sum(total.count for total in self._incident.symptoms if total.first.kind == "failover-failed")
         wins = f"{plural(failed, 'failover')} failed." if failed else wins
-        return visible(" ".join(filter(None, [self._losses(), wins, caveat if unclear else "", self.placeholders()])))
+        return visible(" ".join(filter(None, [*self.other_facts(), self._losses(), wins, caveat if unclear else ""])))
 
-    def placeholders(self) -> str:
-        """Returns a sentence about configured primaries that never responded, or "" if there are none."""
-        addresses = join_with_and(self._incident.placeholders[:3])
-        return visible(f"{addresses} never responded, and the configuration was later changed." if addresses else "")
+    def other_facts(self) -> list[str]:
+        """Returns the sentences that every summary adds to the headline, such as the number of failovers."""
+        incident, gap, facts = self._incident, notable_gap(self._incident), []
+        if self.unfinished_transfer() not in ("", self.headline()):
+            facts.append(self.unfinished_transfer())
+        failovers = [other for other in incident.gaps if other.is_failover]
+        if len(failovers) > 1 or (failovers and gap not in failovers):
+            ends = dict.fromkeys(self._clock.second(other.until) for other in (failovers[0], failovers[-1]))
+            when = f"{'between' if len(ends) > 1 else 'at'} {' and '.join(ends)}"
+            facts.append(f"The logs show {plural(len(failovers), 'failover')} {when}.")
+        is_hearsay = all(own.seen_by != own.host for own in incident.leaders) and not incident.is_about_primaries
+        if incident.leaders and is_hearsay and gap is None:
+            facts.append(f"No election is shown: a follower also names its {self._words.leader} when it reconnects.")
+        if gap is None or gap.is_routine or incident.is_about_primaries:
+            facts += self._unreachable_peers()
+        facts += self._tilts()
+        if addresses := join_with_and(incident.placeholders[:3]):
+            facts.append(f"No line shows {addresses} responding before the configuration was changed.")
+        return [visible(fact) for fact in facts]
+
+    def _unreachable_peers(self) -> list[str]:
+        """Returns a sentence for each of the first few servers that could not reach some of their peers."""
+        losses: defaultdict[str, list[Clue]] = defaultdict(list)
+        for clue in (total.first for total in self._incident.symptoms):
+            is_named = (clue.peer or clue.peer_name) not in (None, clue.host)
+            if is_named and clue.kind in ("peer-lost", "peer-timeout", "peer-refused"):
+                losses[clue.host].append(clue)
+        sentences = []
+        for host, clues in list(losses.items())[:NAMED_MAX]:
+            peers = list(dict.fromkeys(str(clue.peer or clue.peer_name) for clue in clues))
+            names = peers if len(peers) <= NAMED_MAX else [*peers[:NAMED_MAX], f"{len(peers) - NAMED_MAX} more"]
+            sentences.append(
+                f"{host} could not reach {self._server}{'s' if len(peers) > 1 else ''} {join_with_and(names)}, "
+                f"first at {self._clock.second(clues[0].time)}."
+            )
+        return sentences
+
+    def _tilts(self) -> list[str]:
+        """Returns a sentence for each of the first few Sentinels that entered TILT mode."""
+        totals = {(total.first.host, total.first.kind): total for total in self._incident.symptoms}
+        sentences = []
+        for clue in [total.first for total in totals.values() if total.first.kind == "tilt"][:NAMED_MAX]:
+            text, ends = (
+                f"{clue.host} entered TILT mode at {self._clock.second(clue.time)}",
+                totals.get((clue.host, "tilt-ended")),
+            )
+            if ends and ends.count > 1:
+                text += f", and left it {ends.count} times. It stayed in it{_duration_suffix(ends.first, 'up to ')}"
+            elif ends and ends.first.duration_s:
+                text += f", and stayed in it{_duration_suffix(ends.first)}"
+            sentences.append(f"{text}.")
+        return sentences
 
     def _losses(self) -> str:
         """Returns sentences on the number and length of the leader losses, or "" if there are fewer than two."""
         gaps = [gap for gap in self._incident.gaps if gap.old_leader and not (gap.is_routine or gap.is_partial)]
+        gaps = [gap for gap in gaps if not gap.is_overlap]
         if len(gaps) < 2:
             return ""
         longest, leader = max(gaps, key=lambda gap: gap.weight_ns), self._words.leader
@@ -310,7 +412,7 @@ class Wording:
             yield f"{clue.host} took part in a leadership transfer."
         elif gap.cause == "silent" and not (gap.old_leader or clue.peer):
             yield f"{clue.host} timed out waiting for a {words.leader}."
-        elif gap.cause == "unknown" and (clue.kind == "LEADING" or gap.began_unseen):
+        elif gap.cause == "unknown" and (clue.kind in ("LEADING", "failover") or gap.began_unseen):
             yield f"The logs do not show what happened to server {gap.old_leader}."
         else:
             fields = {
@@ -326,6 +428,8 @@ class Wording:
         suspects = [hint.peer or hint.peer_name or "" for hint in gap.hints if hint.kind == "peer-suspected"]
         if any(suspects):
             yield f"The gossip protocol suspected that {join_with_and([*filter(None, suspects)])} had failed."
+        if gap.demoted is not None and not gap.is_overlap:
+            yield f"{self._overlap(gap)}, so both may have acted as {self._words.leader}."
         if gap.down:
             yield f"{join_with_and(gap.down)} {'was' if len(gap.down) == 1 else 'were'} down."
         if gap.failed_elections and self._incident.is_about_primaries:

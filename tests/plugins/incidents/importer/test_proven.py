@@ -1,0 +1,197 @@
+"""`import` says only what the lines prove, however the file was saved.  All lines here are made up."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from onethrone.errors import UsageError
+from onethrone.plugins.incidents.analysis.summarize import summarize_history
+from onethrone.plugins.incidents.analysis.summary_file import Incident
+from onethrone.plugins.incidents.importer import guess
+from onethrone.plugins.incidents.report.terminal_text import brief, render
+from tests.plugins.incidents.importer.logs import Import, import_paths, import_texts
+
+SENTINEL = "3:X 09 Jun 2031 {}.000 # {}"
+PATRONI = "2031-06-09 {},000 INFO: {}"
+PLAIN = "2031-06-09T{}.000Z {}"
+A, B = "192.0.2.1 6379", "192.0.2.2 6379"
+LEADS = "no action. I am (a), the leader with the lock"
+DEMOTES = "demoting self because I do not have the lock and I was a leader"
+
+
+class Summary(NamedTuple):
+    result: Import
+    incident: Incident
+    text: str
+    details: str
+    targets: list[str]
+
+    @property
+    def headline(self) -> str:
+        return self.text.splitlines()[0]
+
+
+def log(layout: str, *lines: str) -> str:
+    """A log from lines such as "10:01:30 message"."""
+    return "".join(layout.format(line[:8], line[9:]) + "\n" for line in lines)
+
+
+def summary_of(result: Import) -> Summary:
+    incident, schedule = summarize_history(result.folder), result.folder / "schedule.toml"
+    guess.write(result.folder, incident)
+    faults = tomllib.loads(schedule.read_text())["fault"] if schedule.exists() else []
+    texts = (show(result.folder, result.verdict, incident) for show in (brief, render))
+    return Summary(result, incident, *texts, [fault["targets"] for fault in faults])
+
+
+def imported(folder: Path, **logs: str) -> Summary:
+    return summary_of(import_texts(folder, logs))
+
+
+def switches(count: int) -> str:
+    pairs = [f"{A} {B}", f"{B} {A}"]
+    return log(SENTINEL, *(f"10:{3 * n:02}:00 +switch-master m {pairs[n % 2]}" for n in range(count)))
+
+
+@pytest.mark.parametrize("port", [26379, 5001])
+def test_unreachable_sentinels_are_not_replicas(tmp_path: Path, port: int) -> None:
+    one, two = (f"sdown sentinel {digit * 40} 192.0.2.{digit} {port} @ m {A}" for digit in "78")
+    lines = f"10:00:00 +{one}", f"10:00:04 +{two}", "10:00:10 +tilt #tilt mode entered"
+    lines += "10:00:20 +tilt #tilt mode entered", "10:00:50 -tilt #tilt mode exited", f"10:00:51 -{one}"
+    summary = imported(tmp_path, s=log(SENTINEL, *lines))
+    assert summary.targets == ["sentinel", "sentinel except @f1"]
+    assert "192.0.2.1:6379, was never reported down" in summary.headline
+    assert re.search(r"could not reach Sentinels \S+ and \S+, first at 10:00:00", summary.text)
+    assert "TILT mode at 10:00:10, and stayed in it for 40.0 s" in summary.text
+
+
+def test_a_sentinel_and_the_primary_that_fail_together_each_get_a_fault(tmp_path: Path) -> None:
+    lines = f"10:00:00 +sdown sentinel {'7' * 40} 192.0.2.1 26379 @ m {A}", f"10:00:01 +sdown master m {A}"
+    lines += f"10:00:02 +odown master m {A} #quorum 2/2", f"10:00:04 +switch-master m {A} {B}"
+    assert imported(tmp_path, s=log(SENTINEL, *lines)).targets == ["sentinel", "leader"]
+
+
+def test_an_aborted_failover_does_not_end_the_primary(tmp_path: Path) -> None:
+    lines = f"10:00:00 +try-failover master m {A}", f"10:00:01 -failover-abort-no-good-slave master m {A}"
+    summary = imported(tmp_path, s=log(SENTINEL, *lines))
+    assert (summary.incident.gaps, summary.headline) == ([], "A failover failed at 10:00:01.")
+
+
+@pytest.mark.parametrize(
+    "logs",
+    [
+        {"a": [f"09:00:00 {LEADS}", "09:59:50 acquired session lock as a leader", "10:00:00 Lock owner: b; I am a"]},
+        {"a": ["10:00:00 Lock owner: b; I am a"]},
+        {"a": [f"09:59:50 {LEADS}"], "b": ["10:00:00 promoted self to leader by acquiring session lock"]},
+    ],
+    ids=["one log", "an excerpt", "two logs"],
+)
+def test_a_takeover_before_a_demotion_is_a_possible_overlap(tmp_path: Path, logs: dict[str, list[str]]) -> None:
+    logs = logs | {"a": [*logs["a"], f"10:00:06 {DEMOTES}", "10:00:09 Lock owner: b; I am a"]}
+    summary = imported(tmp_path, **{name: log(PATRONI, *lines) for name, lines in logs.items()})
+    assert summary.headline == (
+        "b held the lock by 10:00:00, but a did not step down until 10:00:06. There may have been two primaries."
+    )
+    assert (len(summary.incident.gaps), "no leader for" in summary.text + summary.details) == (1, False)
+    assert summary.result.verdict.valid == "unknown"
+
+
+def test_a_primary_that_never_steps_down_may_overlap(tmp_path: Path) -> None:
+    summary = imported(tmp_path, a=log(PATRONI, f"10:00:00 {LEADS}", "10:00:10 Lock owner: b; I am a"))
+    assert "b held the lock by 10:00:10, but the logs do not show a stepping down" in summary.headline
+
+
+def test_a_demotion_before_a_takeover_is_no_overlap(tmp_path: Path) -> None:
+    lines = f"10:00:00 {LEADS}", "10:00:10 demoted self because DCS is not accessible", "10:00:40 Lock owner: b; I am a"
+    (gap,) = imported(tmp_path, a=log(PATRONI, *lines)).incident.gaps
+    assert (gap.new_leader, gap.is_overlap, gap.demoted) == ("b", False, None)
+
+
+def test_the_holder_of_the_lock_need_not_be_the_primary(tmp_path: Path) -> None:
+    lines = "10:00:00 Lock owner: a; I am a", "10:00:02 not promoting because failed to update leader lock in DCS"
+    incident = imported(tmp_path, a=log(PATRONI, *lines)).incident
+    assert (incident.leaders, [gap.old_leader for gap in incident.gaps if gap.old_leader]) == ([], [])
+
+
+def test_a_promotion_may_finish_before_the_next_line(tmp_path: Path) -> None:
+    lines = "10:00:00 promoted self to leader by acquiring session lock", "10:00:01 updated leader lock during promote"
+    summary = imported(tmp_path, a=log(PATRONI, *lines, f"10:00:11 {LEADS}"))
+    assert summary.headline.startswith("a was primary by 10:00:11")
+    assert (summary.incident.gaps[0].at_least_ns or 0) <= 10**9
+
+
+def test_a_few_failovers_are_all_shown(tmp_path: Path) -> None:
+    summary = imported(tmp_path, s=switches(3))
+    assert "3 failovers between 10:00:00 and 10:06:00" in summary.text
+    assert (summary.text.count("+switch-master"), "leaves out" in summary.text) == (3, False)
+    assert "no leader for" not in summary.text + summary.details
+
+
+def test_the_failovers_that_are_left_out_are_counted(tmp_path: Path) -> None:
+    text = imported(tmp_path, s=switches(9)).text
+    assert f"leaves out {9 - text.count('+switch-master')} failovers" in text
+
+
+def test_a_reconnect_is_not_an_election(tmp_path: Path) -> None:
+    follows = "[info] <0.1.0> queue '{0}' in vhost '/': detected a new leader {{'%2F_{0}',rabbit@b}} in term 5"
+    summary = imported(tmp_path, a=log(PLAIN, *(f"10:00:00 {follows.format(queue)}" for queue in "xy")))
+    assert ("No election is shown" in summary.text, "elected" in summary.text + summary.details) == (True, False)
+
+
+def test_a_leader_leads_until_the_last_line_that_only_a_leader_logs(tmp_path: Path) -> None:
+    lines = (f"{at} [WRN] APP: raft: Failed to contact b in 2.5s" for at in ("10:00:00", "10:05:00", "10:05:03"))
+    summary = imported(tmp_path, a=log("[9] 2031/06/09 {}.000000 {}", *lines))
+    assert summary.result.imported.system == "hashicorp-raft"
+    assert summary.headline.startswith("a was last seen as leader at 10:05:03")
+    assert "a could not reach server b" in summary.text
+
+
+def test_a_lost_peer_need_not_have_been_the_leader(tmp_path: Path) -> None:
+    lines = "10:00:00 [info] <0.1.0> node rabbit@c down: connection_closed", "10:00:00 [info] <0.1.0> {} with noproc"
+    follows = "10:00:02 [info] <0.1.0> queue 'x' in vhost '/': detected a new leader {x,rabbit@b} in term 5"
+    again = "10:09:00 [info] <0.1.0> queue 'y' in vhost '/': detected a new leader {y,rabbit@c} in term 2"
+    text = log(PLAIN, lines[0], lines[1].format("queue 'x' in vhost '/': Leader monitor down"), follows, again)
+    assert [gap.old_leader for gap in imported(tmp_path, a=text).incident.gaps] == [None]
+
+
+@pytest.mark.parametrize("first", [[f"02:50:00 Sentinel ID is {'a' * 40}", f"02:50:01 +monitor master m {A}"], []])
+def test_a_clock_that_steps_back_is_no_second_server(tmp_path: Path, first: list[str]) -> None:
+    lines = f"02:59:40 +sdown master m {A}", f"02:59:40 +odown master m {A}", f"02:00:30 +switch-master m {A} {B}"
+    summary = imported(tmp_path, s=log(SENTINEL, *first, *lines))
+    (gap,) = summary.incident.gaps
+    assert (len(summary.result.imported.servers), gap.at_most_ns) == (1, None)
+    assert ("02:59:40" in summary.headline, "jump back" in summary.text) == (True, True)
+
+
+def test_no_length_is_exact_across_a_step_of_the_clock(tmp_path: Path) -> None:
+    lines = f"02:59:00 {LEADS}", "02:59:40 switchover: demoting myself", "02:59:45 starting after demotion in progress"
+    lines += ("02:00:30 promoted self to leader by acquiring session lock",)
+    (gap,) = imported(tmp_path, a=log(PATRONI, *lines)).incident.gaps
+    assert (gap.at_most_ns, gap.is_uncertain) == (None, True)
+
+
+def test_joined_logs_are_two_servers_if_they_name_themselves(tmp_path: Path) -> None:
+    logs = (log(SENTINEL, f"10:00:00 Sentinel ID is {own * 40}", f"10:05:00 +sdown master m {A}") for own in "ab")
+    assert len(imported(tmp_path, both="".join(logs)).result.imported.servers) == 2
+
+
+@pytest.mark.parametrize("name", ["s 1.log", "s.1.log", "s.prod (2).LOG", "s.log.txt"])
+def test_the_name_the_mark_and_the_line_ends_do_not_matter(tmp_path: Path, name: str) -> None:
+    (tmp_path / name).write_text(switches(2), encoding="utf-8-sig", newline="\r\n")
+    summary, clean = summary_of(import_paths(tmp_path, tmp_path / name)), imported(tmp_path, s=switches(2))
+    (host,), (file,) = summary.result.imported.servers, summary.result.imported.files
+    assert (summary.headline, file.understood, file.notes) == (clean.headline, 2, [])
+    assert [gap.plain() for gap in summary.incident.gaps] == [gap.plain() for gap in clean.incident.gaps]
+    assert not host.lower().endswith(".log")
+
+
+@pytest.mark.parametrize(("encoding", "cause"), [("utf-16", "encoded in UTF-16"), ("utf-16-be", "not a text file in")])
+def test_another_encoding_is_refused_with_its_cause(tmp_path: Path, encoding: str, cause: str) -> None:
+    (tmp_path / "s.log").write_text(switches(2), encoding=encoding)
+    with pytest.raises(UsageError, match=cause):
+        import_paths(tmp_path, tmp_path / "s.log")
