@@ -307,7 +307,7 @@ class _Group:
             return
         # With a quorum, the old leader usually hears of its successor a moment after the election.
         slack_ns = 0 if self._is_lease or gap.is_overlap else SAME_TIME_NS
-        if after.time >= gap.until + slack_ns and after.op != gap.new_op and gap.began_earlier:
+        if after.time >= gap.until + slack_ns and after.op > (gap.new_op or 0) and gap.began_earlier:
             gap.demoted = after.time
             gap.is_overlap |= self._is_lease or gap.began_unseen
 

@@ -179,14 +179,19 @@ def write(folder: Path, incident: Incident) -> None:
         elif absence.type == "disk-slow" and absence.led:
             absence.params["delay_ms"] = max(absence.params["delay_ms"], round(1500 * detect_s))
             absence.least_s = 1.5 * detect_s
-    failovers = sum(gap.is_failover for gap in incident.gaps)
-    if (left_out := failovers - sum(absence.moved_the_lead for absence in absences)) > 0 and not incident.labels:
-        remark = f"It has no fault for {left_out} of the {plural(failovers, 'failover')} in the logs. {remark}"
+    failovers_s = [gap.since / 1e9 for gap in incident.gaps if gap.is_failover]
+    if left_out := sum(not _has_absence_near(at_s, absences) for at_s in failovers_s):
+        remark = f"It has no fault for {left_out} of the {plural(len(failovers_s), 'failover')} in the logs. {remark}"
     longest = max(incident.gaps, key=lambda gap: gap.length_ns, default=None)
     text = _schedule(absences, longest.since / 1e9 if longest else 0, remark)
     files.write_atomically(folder / GUESS_NAME, text.encode())
     if plan is not None:
         file.save(plan, folder / "plan.toml")
+
+
+def _has_absence_near(at_s: float, absences: list[Absence]) -> bool:
+    """Returns True if some server was absent at about this time, which may explain a failover then."""
+    return any(absence.since_s - NOTICE_S <= at_s <= absence.end_s + NOTICE_S for absence in absences)
 
 
 def _detect_s(system: str) -> float:

@@ -228,15 +228,15 @@ class Wording:
         takeover = f"{gap.new_leader} {verb} by {self._clock.second(gap.until)}"
         if gap.demoted is None:
             return f"{takeover}, but the logs do not show {gap.old_leader} stepping down"
-        return f"{takeover}, but {gap.old_leader} did not step down until {self._clock.second(gap.demoted)}"
+        return f"{takeover}, but {gap.old_leader} did not log stepping down until {self._clock.second(gap.demoted)}"
 
     def summary_of(self, gap: LeaderGap, note: str = "") -> str:
         """Returns a short sentence about a gap, with a `note` on its length. It claims no outage that no line shows."""
         if gap.is_overlap:
             text = self._overlap(gap)
-        elif gap.is_failover and gap.figure_ns is None:
+        elif gap.is_failover and gap.figure_ns is None and not (gap.length_ns or note):
             text = f"{gap.new_leader} replaced {gap.old_leader}"
-        elif gap.old_leader in gap.seen_by and gap.figure_ns is None:
+        elif gap.old_leader in gap.seen_by and gap.figure_ns is None and not note:
             text = f"{gap.old_leader} stopped being {self._words.leader}"
         else:
             is_own_view = gap.is_partial or gap.figure_ns is None

@@ -54,7 +54,7 @@ def test_a_leader_change_counts_for_more_than_another_systems_state_changes(tmp_
 
 def test_a_new_leader_may_name_the_old_one(tmp_path: Path) -> None:
     _, _, text = imported(tmp_path, a="10:00:09 leading shard x in epoch 2 instead of b")
-    assert "b lost leadership at 10:00:09, and a took over" in text
+    assert "b had lost leadership by 10:00:09, and a took over" in text
 
 
 def test_a_coordinator_may_count_a_groups_epochs_again(tmp_path: Path) -> None:

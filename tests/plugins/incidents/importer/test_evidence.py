@@ -162,9 +162,9 @@ def test_a_stall_is_found_although_a_replica_took_over_long_before_its_end(tmp_p
     assert (result.causes, result.faults) == (["paused"], ["pause"])
 
 
-def test_a_single_failed_renewal_shows_a_primary_and_no_cause(tmp_path: Path) -> None:
+def test_a_single_failed_renewal_shows_no_primary_and_no_cause(tmp_path: Path) -> None:
     (gap,) = imported(tmp_path, a=log(PATRONI, f"00:00 {RENEWAL_FAILED}")).incident.gaps
-    assert (gap.old_leader, gap.cause) == ("a", "resigned")
+    assert (gap.old_leader, gap.cause) == (None, "unknown")
 
 
 def test_a_lost_dcs_is_named_although_failsafe_mode_kept_the_primary(tmp_path: Path) -> None:

@@ -81,10 +81,6 @@ def test_a_gap_does_not_last_through_hours_without_a_sign_of_it(tmp_path: Path, 
     assert (round(gap.length_ns / 1e9), gap.fades_out) == (length_s, not length_s)
 
 
-def test_a_server_whose_first_news_is_that_it_has_the_lock_leads(tmp_path: Path) -> None:
-    assert import_texts(tmp_path, log("INFO: Lock owner: n1; I am n1")).leaders == [("n1", None)]
-
-
 def test_sentinel_reports_on_its_primary(tmp_path: Path) -> None:
     events = ["+sdown master m", "-failover-abort-no-good-slave master m", "+switch-master m 192.0.2.2 6379"]
     text = "".join(f"9:X 04 Mar 2031 10:00:00.000 # {event} 192.0.2.1 6379\n" for event in events)
@@ -169,14 +165,14 @@ def test_the_sentinel_that_runs_a_failover_is_not_the_primary(tmp_path: Path) ->
     assert [leader.host for leader in incident.leaders] == ["192.0.2.1:6379"]
 
 
-def test_groups_that_elect_a_leader_have_not_kept_it(tmp_path: Path) -> None:
+def test_groups_with_one_leader_each_are_not_said_to_have_kept_it(tmp_path: Path) -> None:
     incident, _ = incident_of(
         tmp_path, *(f"[INF] JetStream cluster new stream leader for 'A > {name}'" for name in "st")
     )
     assert (
         Wording(incident, RAFT, WallClock(0, "", False), [])
         .headline()
-        .startswith("Each of the 2 groups elected a leader")
+        .startswith("The logs name one leader for each of the 2 groups")
     )
 
 

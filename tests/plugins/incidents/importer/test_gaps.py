@@ -82,7 +82,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     "out of touch": (etcd("a", "0 follows c 7; 60 votes b 8; 90 follows b 9"), "an unknown time", [(0, 90)]),
     "unknown wording, last": (
         sample("nats-no-meta-leader", lines=slice(2)) + "[31] 2031/05/14 09:30:00.000000 [WRN] We have no leader\n",
-        "last seen as leader at 09:00:01; the logs do not show who was leader after that",
+        "was still leader at 09:00:01; the logs do not show who was leader after that",
         [],
     ),
     "follows nobody": (
@@ -91,8 +91,8 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         [(9, None)],
     ),
     "wins again": (
-        sample("patroni", lines=slice(1, 3)) + "2031-03-04 10:40:00,000 INFO: acquired session lock as a leader\n",
-        "last seen as primary at 10:20:40",
+        sample("patroni", lines=slice(1, 3)) + "2031-03-04 10:40:00,000 INFO: promoted self to leader\n",
+        "was still primary at 10:20:40",
         [(0, 1160)],
     ),
     "resigned": (sample("zk-zxid-rollover"), "took over after at most 2.7 s", [(0, 2.7)]),
@@ -104,7 +104,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         "Connections to bus-1 were closed",
         [(12, None)],
     ),
-    "contact": (sample("patroni-2.1-replica"), "pg-a was last seen as primary at 22:01:30", [(0, 3.6)]),
+    "contact": (sample("patroni-2.1-replica"), "pg-a was still primary at 22:01:30", [(0, 3.6)]),
     "remembered": (sample("kafka4-pre-vote"), "at 10:20:00; server-0 took over after at least 9.0 s", [(9, 9.3)]),
     "grep, two elections": (
         sample("zk-control", "LOOKING$|LEADING$|quorum of"),
@@ -152,7 +152,7 @@ def test_a_gap_has_honest_bounds(tmp_path: Path, name: str) -> None:
 
 def test_a_leader_whose_witnesses_have_no_more_log_does_not_lead_on(tmp_path: Path) -> None:
     text, _ = summary_of(tmp_path, zookeeper(1, "0 leads 3"), zookeeper(2, "500 starts"))
-    assert "(epoch 3), last seen at 10:00:00.000" in text
+    assert "(epoch 3), until at least 10:00:00.000" in text
 
 
 def test_a_follower_whose_log_begins_with_its_timeout_has_seen_the_loss(tmp_path: Path) -> None:

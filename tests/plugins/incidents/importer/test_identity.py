@@ -49,9 +49,13 @@ def test_a_leader_with_the_follower_s_own_wildcard_address_is_another_server(tmp
     assert [op.value for op in result.ops if op.f == "symptom" and "peer" in op.value] == []
 
 
-def test_concatenated_logs_with_one_wildcard_address_are_two_servers(tmp_path: Path) -> None:
-    text = vault(OLD_LEADER.format("[::]:8201")) + vault(NEW_LEADER.format("[::]:8201", ""))
-    assert failovers(tmp_path, both=text) == [("both-2", "both", "lost-quorum", 7)]
+def test_concatenated_logs_with_one_wildcard_address_are_two_servers_if_their_ids_differ(tmp_path: Path) -> None:
+    old, new = OLD_LEADER.format("[::]:8201"), NEW_LEADER.format("[::]:8201", "")
+    creates = '00:00.0 creating Raft: config="&raft.Config{{LocalID:"{}"}}"\n'
+    named = vault(creates.format("a") + old + creates.format("b") + new)
+    assert failovers(tmp_path, both=named) == [("a", "b", "lost-quorum", 7)]
+    unnamed = import_texts(tmp_path, {"both": vault(old + new)}).imported
+    assert (len(unnamed.servers), "put it in its own file" in " ".join(unnamed.assumptions)) == (1, True)
 
 
 def test_loopback_addresses_with_different_ports_still_name_servers(tmp_path: Path) -> None:

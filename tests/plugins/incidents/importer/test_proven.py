@@ -95,7 +95,8 @@ def test_a_takeover_before_a_demotion_is_a_possible_overlap(tmp_path: Path, logs
     logs = logs | {"a": [*logs["a"], f"10:00:06 {DEMOTES}", "10:00:09 Lock owner: b; I am a"]}
     summary = imported(tmp_path, **{name: log(PATRONI, *lines) for name, lines in logs.items()})
     assert summary.headline == (
-        "b held the lock by 10:00:00, but a did not step down until 10:00:06. There may have been two primaries."
+        "b held the lock by 10:00:00, but a did not log stepping down until 10:00:06. "
+        "There may have been two primaries."
     )
     assert (len(summary.incident.gaps), "no leader for" in summary.text + summary.details) == (1, False)
     assert summary.result.verdict.valid == "unknown"

@@ -34,14 +34,14 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
         ETCD,
         f"05:00 mvcc: compacted\n50:00 etcdmain: etcd Version: 3.3.9\n"
         f"50:00 raft: {A} became follower at term 7\n{FOLLOWS}",
-        f"last seen as leader at 10:05:00; {B} had taken over by 10:50:01, after an unknown time",
+        f"still leader at 10:05:00; {B} had taken over by 10:50:01",
         ["kill"],
     ),
     "etcd dies, no banner": (
         ETCD,
         f"05:00 mvcc: compacted\n50:00 {RESTART}\n50:00 raft: {A} became follower at term 7\n"
         f"50:02 raft: {A} became candidate at term 8\n50:02 raft: {A} became leader at term 8",
-        "last seen as leader at 10:05:00; .* after an unknown time",
+        "still leader at 10:05:00; .* was leader again by 10:50:02",
         ["kill"],
     ),
     "etcd hands over as it stops": (
@@ -65,13 +65,13 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
     "Patroni dies": (
         PATRONI,
         "50:00 Postgresql is not running.\n50:00 Lock owner: b; I am a\n50:01 doing crash recovery",
-        "a was last seen as primary at 10:00:00; b had taken over by 10:50:00, after an unknown time",
+        "a was still primary at 10:00:00; b had taken over by 10:50:00",
         ["kill"],
     ),
     "MongoDB dies": (
         MONGODB,
         "05:00 connection accepted\n50:00 MongoDB starting : pid=1\n50:03 Member b:27017 is now in state PRIMARY",
-        "last seen as primary at 10:05:00",
+        "still primary at 10:05:00",
         ["kill"],
     ),
     "MongoDB waits for a majority": (

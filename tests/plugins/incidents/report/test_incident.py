@@ -139,7 +139,7 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost leadership at 10:05:00; it was reelected"),
         (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the end of the logs."),
         ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the end of the logs."),
-        (LED, "a (term 7) is the only leader in the logs, starting at 10:00:00."),
+        (LED, "a (term 7) is the only leader in the logs, first seen at 10:00:00."),
         ("0 a starts", "The logs show no confirmed leader."),
         (LED + "180000 a deposed; 180001 b leads 8", "a lost leadership at Mar 6 12:00:00; b took over after 1.0 s."),
         # The beginning of an excerpt, a start and a shutdown do not hide a short loss, unless they are long.
@@ -156,15 +156,15 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
             "c had no leader for at least 8.0 s, starting at 10:00:00;",
         ),
         ("0 a leads 7; 5 a looks; 9 a looks", "a stopped being leader at 10:00:05, and the logs show no successor."),
-        ("0 b looks; 30 b follows a 8; 39 a led-before", "a became leader at 10:00:30"),
-        # The leader from before the logs is the only server that the others had just lost.
-        ("0 b peer-closed a; 0 b looks; 3 b leads 8", "a lost leadership at 10:00:00; b took"),
+        ("0 b looks; 30 b follows a 8; 39 a led-before", "b followed a at 10:00:30"),
+        # A server that the others had just lost, or that lost its own leader late, may have been a follower.
+        ("0 b peer-closed a; 0 b looks; 3 b leads 8", "b became leader at 10:00:03"),
         ("0 b peer-closed a; 0 b peer-closed c; 0 b looks; 3 b leads 8", "b became leader"),
         ("0 b peer-refused a; 0 b looks; 3 b leads 8", "b became leader"),
-        ("0 b peer-lost a; 12 b leader-timeout 10; 12 b looks; 13 b leads 8", "a lost leadership at 10:00:12; b took"),
-        ("0 b peer-closed a; 5 b leads 8", "a lost leadership at 10:00:00; b took over after at least 5.0 s."),
+        ("0 b peer-lost a; 12 b leader-timeout 10; 12 b looks; 13 b leads 8", "b became leader at 10:00:13"),
+        ("0 b peer-closed a; 5 b leads 8", "b (term 8) is the only leader"),
         ("0 b peer-closed a; 50 b leads 8", "b (term 8) is the only leader"),
-        ("0 c follows b 8; 0 b leads 8; 9 a looks", "a lost leadership at 10:00:00, and b took over."),
+        ("0 c follows b 8; 0 b leads 8; 9 a looks", "b (term 8) is the only leader"),
         ("0 b leads 8; 9 a looks", "b (term 8) is the only leader"),
         ("0 a elected; 0 b elected", "The logs show no confirmed leader.\na and b won an election"),
         (LED + "5 b leads 7", "FAILED: "),
@@ -232,7 +232,12 @@ def test_every_output_tells_the_incident_and_presumes_no_fault(tmp_path: Path, f
         run_markdown(folder, verdict),
         page,
     ):
-        for fact in ("10:00:59.000", "at least 3.0 s", "Connections to a were closed", "no log from server a"):
+        for fact in (
+            "10:00:59.000",
+            "at least 3.0 s",
+            "Connections to a were closed",
+            "no log is known to be from that server",
+        ):
             assert fact in text
         assert "7 of 9 lines recognized" in text
         assert f"onethrone run --schedule {folder}" in text
