@@ -77,7 +77,6 @@ from onethrone.systems import (
     HostTime,
     ProcessStarted,
     ProcessStopped,
-    ServerReport,
     StateReport,
     UnreadableLine,
 )
@@ -452,7 +451,7 @@ class PatternReader:
             list(parser.parse(text))  # only to update the parser's state; the reports are dropped
         return GroupCreated(group, [self._identity])
 
-    def _read_state(self, text: str, group: str | None, hearsay: str, at: HostTime) -> Iterator[ServerReport]:
+    def _read_state(self, text: str, group: str | None, hearsay: str, at: HostTime) -> Iterator[Report]:
         """Applies a line to the state of `group`, or of every group if that is None, and yields the changes.
 
         `hearsay` is the leader that a `hears` pattern captured in the line, or empty.
