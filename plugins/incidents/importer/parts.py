@@ -683,8 +683,10 @@ class _Splitter:
         if not self._is_unsure or self._log.name:
             return False
         known = _own_names(names for names, is_self in part.aliases.items() if is_self)
+        if not known:
+            return False
         reader, reports = self.log_format.reader(SELF), list[object]()
-        for record, _, at in self._waiting if known else []:
+        for record, _, at in self._waiting:
             with suppress(Exception):  # a plug-in's reader: whatever it raises, it did not understand
                 reports += reader.read(record, at or HostTime())
         new = _own_names(report.names for report in reports if isinstance(report, ServerNames) and report.is_self)

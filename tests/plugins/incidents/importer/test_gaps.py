@@ -70,7 +70,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     ),
     "died": (
         sample("consul-leader-died"),
-        "as leader at 08:10:00; elm had taken over by 08:52:42, after an unknown",
+        "was still leader at 08:10:00; elm had taken over by 08:52:42.",
         [(0, 2562)],
     ),
     "died, banner": (
