@@ -48,27 +48,18 @@ from onethrone.harness.systems.packages.program_cache import (
 )
 from onethrone.harness.util.filesystem import files, user_dirs
 from onethrone.harness.util.terminal import progress
+from onethrone.plugins.pypi import run_pip
 
 DEADLINE_S = 300
 _VERSION = re.compile(r"\d[\w.]{0,40}")
 _PIN = re.compile(r"\w[\w.-]*==\w[\w.!+-]*", re.ASCII)
 _VARIES = re.compile(r"__pycache__|\.dist-info/")
 """Matches the files that differ between two installations of the same wheels, and so are left out of the hash."""
-_LISTED = "Available versions: "
 BUILD_LINES, LINE_MAX = 15, 300
 """Maximum number of lines of a failed build that an error quotes, and of characters in each."""
 _REACH_REMEDY = (
     "Check your network, or set HTTPS_PROXY, PIP_CERT or PIP_INDEX_URL. To work offline, set PIP_NO_INDEX=1."
 )
-_PIP = """
-import json, runpy, sys
-from pip._vendor.packaging.markers import Marker
-host, evaluate = json.loads(sys.argv.pop(1)), Marker.evaluate
-Marker.evaluate = lambda self, environment=None, *a, **k: evaluate(self, {**(environment or {}), **host}, *a, **k)
-runpy.run_module("pip", run_name="__main__", alter_sys=True)
-"""
-"""pip, with the environment markers of its first argument.  Its own `--python-version` and `--platform` do not apply to
-markers.  uv's do, but uv ignores the user's configuration of pip, such as a mirror."""
 
 
 class _NoMatch(UnavailableProgram):
@@ -159,9 +150,8 @@ def list_releases(project: str) -> tuple[str, ...]:
     Raises:
         UsageError: The project does not exist, or PyPI is unreachable.
     """
-    output = _pip(f"the list of releases of {project}", "index", "versions", "--ignore-requires-python", project)
-    listed = next((line for line in output.splitlines() if line.startswith(_LISTED)), _LISTED).removeprefix(_LISTED)
-    return tuple(reversed([version.strip() for version in listed.split(",") if version.strip()]))
+    arguments = ("index", "versions", "--json", "--ignore-requires-python", project)
+    return tuple(reversed(json.loads(_pip(f"the list of releases of {project}", *arguments))["versions"]))
 
 
 def _download(project: str, version: str, folder: Path) -> None:
@@ -296,8 +286,8 @@ def _use_python_of_host(script: Path) -> None:
 def _pip(display_name: str, *arguments: str, markers: Mapping[str, str] | None = None) -> str:
     """Runs pip, and returns its output. `display_name` names the download in messages. Raises UnavailableProgram."""
     with tempfile.NamedTemporaryFile("r", errors="replace") as file:
-        command = [sys.executable, "-P", "-c", _PIP, json.dumps(markers or {})]
-        command += ["--disable-pip-version-check", "--log", file.name, *arguments]
+        command = [sys.executable, "-P", run_pip.__file__, json.dumps(markers or {}), *arguments]
+        command += ["--disable-pip-version-check", "--log", file.name]
         try:
             with progress.working(f"downloading {display_name}", at_most_s=DEADLINE_S):
                 pip = subprocess.run(
