@@ -18,7 +18,7 @@ from onethrone.harness.campaign.analysis import by_system, untested
 from onethrone.harness.campaign.analysis.results import CampaignResults
 from onethrone.harness.campaign.analysis.totals import Totals, quantity
 from onethrone.harness.campaign.analysis.verdict import CampaignVerdict
-from onethrone.harness.report.outputs.junit import add_case, add_result, add_warning, document, xml_safe
+from onethrone.harness.report.outputs.junit import add_case, add_result, add_warning, document
 
 
 def junit(results: CampaignResults) -> bytes:
@@ -41,7 +41,7 @@ def _add_verdict_suite(suites: ET.Element, results: CampaignResults) -> None:
     elif verdict.valid == "unknown":
         add_result(case, "error", verdict.sentence, "\n".join(verdict.inconclusive), "inconclusive")
     elif verdict.warnings or verdict.discarded:
-        ET.SubElement(case, "system-out").text = xml_safe(verdict.sentence)
+        ET.SubElement(case, "system-out").text = verdict.sentence
     ET.SubElement(suite, "system-out").text = str(results.total)
 
 
@@ -58,7 +58,7 @@ def _add_systems_suite(suites: ET.Element, results: CampaignResults) -> None:
             add_result(case, "error", system.outcome, "", "inconclusive")
         facts = [f"{variant.label}: {' '.join(variant.facts)}" for variant in system.variants if variant.facts]
         gaps = [f"Not tested: {gap}." for gap in results.gaps if gap.system in (system.name, untested.ALL)]
-        ET.SubElement(case, "system-out").text = xml_safe("\n".join([str(system.counts), *facts, *gaps]))
+        ET.SubElement(case, "system-out").text = "\n".join([str(system.counts), *facts, *gaps])
 
 
 def _add_warnings_suite(suites: ET.Element, results: CampaignResults) -> None:
@@ -104,7 +104,7 @@ def _add_runs_suite(suites: ET.Element, results: CampaignResults) -> None:
         elif row.word == "inconclusive" and not job.is_experiment:  # of experiments, only the share matters
             add_result(case, "error", row.summary, row.folder, "inconclusive")
         elif row.word == "warnings":
-            ET.SubElement(case, "system-out").text = xml_safe(f"{row.summary}\n{row.folder}")
+            ET.SubElement(case, "system-out").text = f"{row.summary}\n{row.folder}"
         elif row.word in ("aborted", "unconfirmed", "inconclusive"):
             reason = "the campaign was stopped during this run" if row.word == "aborted" else row.summary
             add_result(case, "skipped", reason, row.folder)

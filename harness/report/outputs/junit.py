@@ -49,7 +49,7 @@ def run_junit(path: Path, verdict: Verdict, failure: str = "") -> bytes:
 def _run_junit(path: Path, verdict: Verdict, failure: str) -> bytes:
     name = str(verdict.run.get("name") or "run")
     suites = ET.Element("testsuites", name="onethrone")
-    suite = ET.SubElement(suites, "testsuite", name=xml_safe(name))
+    suite = ET.SubElement(suites, "testsuite", name=name)
     case = add_case(suite, VERDICT_CASE, name, verdict.run.get("length_s", 0.0))
     lines = [
         failure,
@@ -80,7 +80,7 @@ def verdict_junit(name: str, valid: Valid, text: str, failure: str = "", warning
     This is for a series of runs, or a run that reached no verdict.
     """
     suites = ET.Element("testsuites", name="onethrone")
-    suite = ET.SubElement(suites, "testsuite", name=xml_safe(name))
+    suite = ET.SubElement(suites, "testsuite", name=name)
     _add_verdict(add_case(suite, VERDICT_CASE, name, 0.0), valid, failure, text)
     for code in warnings:
         add_warning(suite, code, name, catalog.title_of(code) or code, text)
@@ -98,7 +98,7 @@ def _add_verdict(case: ET.Element, valid: Valid, failure: str, text: str) -> Non
     elif failure or valid == "unknown":
         add_result(case, "error", message, text, "harness" if failure else "inconclusive")
     else:
-        ET.SubElement(case, "system-out").text = xml_safe(text)
+        ET.SubElement(case, "system-out").text = text
 
 
 def _explanation(path: Path, verdict: Verdict) -> str:
@@ -148,7 +148,7 @@ def _add_fault_impact(case: ET.Element, impact: list[ViolationRecord]) -> None:
     """Lists the impact of data faults in the test case's output, if there was any."""
     if impact:
         lines = [f"At {record.time / 1e9:.3f} s: {record.message}" for record in impact[:VIOLATIONS_SHOWN]]
-        ET.SubElement(case, "system-out").text = xml_safe("\n".join([f"Impact of {describe_causes(impact)}:", *lines]))
+        ET.SubElement(case, "system-out").text = "\n".join([f"Impact of {describe_causes(impact)}:", *lines])
 
 
 # ---- elements --------------------------------------------------------------------------------------------------------
@@ -156,8 +156,7 @@ def _add_fault_impact(case: ET.Element, impact: list[ViolationRecord]) -> None:
 
 def add_case(suite: ET.Element, name: str, kind: str, seconds: float) -> ET.Element:
     """Adds and returns a test case of the class `onethrone.KIND`. It passes unless `add_result` is called on it."""
-    classname = xml_safe(f"onethrone.{kind}")
-    return ET.SubElement(suite, "testcase", name=xml_safe(name), classname=classname, time=f"{seconds:.3f}")
+    return ET.SubElement(suite, "testcase", name=name, classname=f"onethrone.{kind}", time=f"{seconds:.3f}")
 
 
 def add_warning(suite: ET.Element, code: str, kind: str, message: str, details: str) -> None:
@@ -168,28 +167,37 @@ def add_warning(suite: ET.Element, code: str, kind: str, message: str, details: 
     """
     case, text = add_case(suite, f"warning: {code}", kind, 0.0), f"WARNING: {message}\n{details}".strip()
     add_result(case, "skipped", f"WARNING: {message}", text)
-    ET.SubElement(case, "system-out").text = xml_safe(text)
+    ET.SubElement(case, "system-out").text = text
 
 
 def add_result(case: ET.Element, tag: str, message: str, text: str, kind: str = "guarantee") -> None:
     """Marks a test case with `tag`, which is "failure", "error" or "skipped". `kind` is the `type` attribute."""
-    attributes = {"message": xml_safe(message)} | ({} if tag == "skipped" else {"type": kind})
-    ET.SubElement(case, tag, attributes).text = xml_safe(text)
+    if tag != "skipped":
+        ET.SubElement(case, tag, message=message, type=kind).text = text
+    elif text.startswith(message):  # the schema that JUnit 5 follows allows no attribute on `skipped`
+        ET.SubElement(case, tag).text = text
+    else:
+        ET.SubElement(case, tag).text = f"{message}\n{text}"
 
 
 def document(suites: ET.Element) -> bytes:
-    """Fills in the totals of each suite and of the root, and returns the serialized XML."""
+    """Fills in the totals of each suite and of the root, and returns the serialized XML, without secrets."""
     for element in (*suites, suites):
         cases = list(element.iter("testcase"))
         element.set("tests", str(len(cases)))
         for total, tag in (("failures", "failure"), ("errors", "error"), ("skipped", "skipped")):
             element.set(total, str(sum(case.find(tag) is not None for case in cases)))
         element.set("time", f"{sum(float(case.get('time', '0')) for case in cases):.3f}")
+    del suites.attrib["skipped"]  # Jenkins' xUnit plug-in rejects a file that has this total on its root
+    for element in suites.iter():
+        for name in element.attrib.keys() & {"name", "classname", "message"}:
+            element.set(name, _xml_safe(element.attrib[name]))
+        element.text = element.text and _xml_safe(element.text)
     ET.indent(suites)
     content: bytes = ET.tostring(suites, encoding="utf-8", xml_declaration=True)
     return content + b"\n"
 
 
-def xml_safe(text: str) -> str:
+def _xml_safe(text: str) -> str:
     """Returns the text without secrets, and with the characters that XML cannot represent replaced by U+FFFD."""
     return _NOT_IN_XML.sub("\ufffd", redacted(text))

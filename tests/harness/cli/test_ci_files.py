@@ -40,7 +40,12 @@ def outcomes() -> dict[str, str]:
         for case in root.iter("testcase")
     }
     counts = [list(tags.values()).count(tag) for tag in ("failure", "error", "skipped")]
-    assert [int(root.attrib[total]) for total in ("tests", "failures", "errors", "skipped")] == [len(tags), *counts]
+    (suite,) = root
+    assert [int(suite.attrib[total]) for total in ("tests", "failures", "errors", "skipped")] == [len(tags), *counts]
+    # The schema of Jenkins' xUnit plug-in allows no other attribute on the root.
+    totals = {total: suite.attrib[total] for total in ("tests", "failures", "errors", "time")}
+    assert root.attrib == {"name": "onethrone", **totals}
+    assert not any(skipped.attrib for skipped in root.iter("skipped"))  # which JUnit 5's schema forbids
     return tags
 
 

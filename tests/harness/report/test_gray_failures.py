@@ -42,6 +42,6 @@ def test_the_line_that_a_violation_suggests_works_in_a_plan_and_shows_in_every_o
     verdict = builder.check(tmp_path)
     skipped = ET.fromstring(run_junit(tmp_path, verdict)).find(".//testcase[@name='gray-failures']/skipped")
     assert skipped is not None
-    assert skipped.attrib["message"].startswith("Warning at 11.020 s: ")
+    assert skipped.text.startswith("Warning at 11.020 s: ")
     (outcome := JobOutcome("passed")).note_findings(verdict)
     assert "gray-outage" in outcome.warnings

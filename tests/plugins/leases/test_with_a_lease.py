@@ -375,7 +375,7 @@ def test_overlap_warnings_are_in_every_output_of_a_campaign_and_fail_none(tmp_pa
     for text in (page, markdown(results), terminal.result(results, verbose=True)):
         assert "two candidates worked as leader at once for up to 2.5 s" in text
         assert "Lost writes" not in text
-    assert '<skipped message="WARNING: In one run, two candidates' in junit
+    assert "<skipped>WARNING: In one run, two candidates" in junit
     assert "<failure" not in junit
     assert decide(plan, totals).valid is True
 

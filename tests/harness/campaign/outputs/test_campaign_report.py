@@ -6,7 +6,9 @@ import html
 import json
 import re
 from pathlib import Path
+from xml.etree import ElementTree as ET
 
+import msgspec
 import pytest
 
 from onethrone.checker.conclusions.summary import LongestTimes
@@ -184,6 +186,12 @@ def test_a_failed_campaign_lists_its_warnings_too(tmp_path: Path) -> None:
     output = terminal.result(results.read(campaign))
     assert output.startswith("FAILED")
     assert "lost-write: Lost 102 of 900 acknowledged writes." in output
+
+
+def test_junit_is_well_formed_with_control_characters_in_any_text(tmp_path: Path) -> None:
+    read = results.read(counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], run_of_target("etcd")))
+    msgspec.structs.force_setattr(read.plan, "name", "night\x1b[0m\0")
+    assert ET.fromstring(junit.junit(read)).get("name") == "night\ufffd[0m\ufffd"
 
 
 def test_every_output_of_a_campaign_with_warnings_is_about_the_worst_run(tmp_path: Path) -> None:
