@@ -42,6 +42,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from onethrone import _user_text
 from onethrone._migrations import UnreadableFormat, chain
 from onethrone.nemesis import SEED_MAX, membership_validation, target_lists
 from onethrone.nemesis.fault_types.data import COPY_AT
@@ -438,28 +439,42 @@ def load(path: Path) -> Schedule:
     return parse(read(path), str(path))
 
 
-def read(path: Path) -> bytes:
-    """Returns the contents of a schedule file. Raises ScheduleError if it is unreadable, special or too large."""
+def read(path: Path) -> str:
+    """Returns the text of a schedule file. Raises ScheduleError if it is unreadable, special or too large."""
     try:
         # O_NONBLOCK, because opening a named pipe would otherwise block until it has a writer.
         with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise ScheduleError(f"{path}: a schedule must be a regular file")
-            text = file.read(BYTES_MAX + 1)
+            data = file.read(BYTES_MAX + 1)
+        if len(data) > BYTES_MAX:
+            raise ScheduleError(f"{path}: the file is too large for a schedule (over {BYTES_MAX >> 20} MB)")
+        return _user_text.decode(data)
     except OSError as error:
         raise ScheduleError(f"{path}: {error.strerror}") from None
-    if len(text) > BYTES_MAX:
-        raise ScheduleError(f"{path}: the file is too large for a schedule (over {BYTES_MAX >> 20} MB)")
-    return text
 
 
 def decode(text: bytes | str, where: str) -> dict[str, Any]:
     """Parses a schedule's JSON into a dict without `schema`, and migrates a saved one. Raises ScheduleError."""
+    problem = f"{where}: cannot read the schedule"
+
+    def table_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        table: dict[str, Any] = {}
+        for key, value in pairs:
+            if key in table:  # `json` would keep the last value
+                raise ScheduleError(f"{problem}: the key {key[:40]!r} appears twice in one object")
+            table[key] = value
+        return table
+
     try:
-        document = json.loads(text)
-    except (ValueError, RecursionError) as error:  # RecursionError: thousands of brackets
-        at = f" at line {error.lineno}, column {error.colno}" if isinstance(error, json.JSONDecodeError) else ""
-        raise ScheduleError(f"{where}: cannot read the schedule: invalid JSON{at}") from None
+        document = json.loads(text, object_pairs_hook=table_of)
+    except json.JSONDecodeError as error:
+        hint = _user_text.syntax_hint(error.doc, error.lineno)
+        raise ScheduleError(f"{problem}: invalid JSON at line {error.lineno}, column {error.colno}{hint}") from None
+    except ScheduleError:
+        raise
+    except ValueError, RecursionError:  # thousands of digits or brackets
+        raise ScheduleError(f"{problem}: invalid JSON") from None
     if not isinstance(document, dict) or not isinstance(document.get("faults"), list):
         raise ScheduleError(f'{where}: a schedule must be a JSON object with a "faults" list')
     if chain.KEY in document or document.keys() >= _SAVED_KEYS:

@@ -1,6 +1,7 @@
 """Files of Java properties, and the values in them, read as the JDK reads them.
 
-`read(path)` follows java.util.Properties.load (JDK 17) to the letter.  The rules that people trip over:
+`read(path)` follows java.util.Properties.load (JDK 17) to the letter, except that it skips a byte-order mark.
+The rules that people trip over:
 
 1.  The bytes are Latin-1.  `\\uXXXX` is a UTF-16 unit, `\\t \\n \\r \\f` are control characters, and any other escaped
     character stands for itself: `h\\:2888` is `h:2888`.
@@ -19,6 +20,7 @@ String.split (empty parts at the end do not count).
 from __future__ import annotations
 
 import bisect
+import codecs
 import re
 import unicodedata
 from typing import Dict, Iterator, List, NamedTuple, Optional, Tuple
@@ -90,7 +92,8 @@ def read(path: str) -> Dict[str, Property]:
         raise ConfigError(
             path, 0, "", "the file is larger than %d bytes" % MAX_BYTES, "give the path of a readable zoo.cfg"
         )
-    return {entry.key: entry for entry in parse(data, path)}
+    # The JDK would take a byte-order mark for the start of the first key, and so lose that setting.
+    return {entry.key: entry for entry in parse(data.removeprefix(codecs.BOM_UTF8), path)}
 
 
 def parse(data: bytes, path: str) -> Iterator[Property]:

@@ -448,7 +448,7 @@ def _read_myid(data_dir: str) -> int:
     remedy = "write this server's number, the N of its server.N line, into it"
     try:
         with open(path, "rb") as file:
-            text = re.split("[\r\n]", file.read(64).decode("utf-8", "replace"))[0]
+            text = re.split("[\r\n]", file.read(64).decode("utf-8-sig", "replace"))[0]
     except OSError as error:
         raise ConfigError(path, 0, "", error.strerror or str(error), remedy) from None
     except ValueError:

@@ -2,7 +2,8 @@
 
 1.  A crash can leave a truncated last line. The reader skips it and records that in `History.notes`. A truncated line
     anywhere else is an error. So is a truncated first line, since nothing then shows that the file is a history.
-2.  Any other line that is not an op raises a `HistoryError` with file and line. Nothing is skipped silently.
+2.  Any other line that is not an op raises a `HistoryError` with file and line. Nothing is skipped silently,
+    except for what editors add: a byte-order mark, and empty lines at the end.
 3.  Indexes increase. A gap means that lines were removed: the reader counts them in `History.missing` and describes
     them in `History.notes`, and the verdict is at best `inconclusive`.
 4.  A history is a regular file. A gzip file is decompressed as it is read, and is refused as soon as it expands more
@@ -11,6 +12,7 @@
 
 from __future__ import annotations
 
+import codecs
 import errno
 import gzip
 import os
@@ -21,6 +23,7 @@ from itertools import chain
 from pathlib import Path
 from typing import IO, cast
 
+from onethrone import _user_text
 from onethrone._migrations import UnreadableFormat
 from onethrone._migrations.chain import migrate_op
 from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, decode_lines, describe_json_error
@@ -122,6 +125,14 @@ def _share_read(file: IO[bytes]) -> float:
     return min(1.0, os.lseek(file.fileno(), 0, os.SEEK_CUR) / max(1, os.fstat(file.fileno()).st_size))
 
 
+def _why_not_an_op(line: bytes, error: BaseException) -> str:
+    """Explains the error that decoding this line has raised."""
+    try:
+        return f"not a valid op: {describe_json_error(error)}{_user_text.syntax_hint(_user_text.decode(line), 1)}"
+    except OSError as not_text:
+        return f"not a valid op: {not_text.strerror}"
+
+
 class History(Iterable[Op]):
     """The history file at `path`, read as a stream: `for op in read(path)`.
 
@@ -152,9 +163,7 @@ class History(Iterable[Op]):
         self.notes, self.is_truncated, self.missing = [], False, 0
         with self.open() as file:
             line, last_index, tail = 1, -1, bytearray()
-            while chunk := self._read(file, _CHUNK_BYTES):
-                if self.on_progress is not None:
-                    self.on_progress(_share_read(file))
+            for chunk in self._content(file):
                 end = chunk.rfind(b"\n") + 1
                 if not end:
                     tail += chunk
@@ -174,6 +183,22 @@ class History(Iterable[Op]):
                 ops = self._migrated(self._decode_last(bytes(tail), line))
                 self._check_indexes(ops, last_index, line)
                 yield ops
+
+    def _content(self, file: IO[bytes]) -> Iterator[bytes]:
+        """Yields the file in chunks, without a byte-order mark, and without the empty lines at its end."""
+        chunk = self._read(file, _CHUNK_BYTES).removeprefix(codecs.BOM_UTF8)
+        while following := self._read(file, _CHUNK_BYTES):
+            if self.on_progress is not None:
+                self.on_progress(_share_read(file))
+            if len(following) < _CHUNK_BYTES and following.isspace():
+                chunk += following
+                break
+            yield chunk
+            chunk = following
+        if self.on_progress is not None:
+            self.on_progress(1.0)
+        last_line_end = chunk.find(b"\n", len(chunk.rstrip()))
+        yield chunk if last_line_end < 0 else chunk[: last_line_end + 1]
 
     def _migrated(self, ops: list[Op]) -> list[Op]:
         """Brings the ops of an earlier release up to date, in place. Raises HistoryError for a newer release's."""
@@ -195,7 +220,7 @@ class History(Iterable[Op]):
             file = open_file(self.path)
         except OSError as error:
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
-        return cast(IO[bytes], _GzipFile(file)) if self.path.suffix == ".gz" else file
+        return cast(IO[bytes], _GzipFile(file)) if self.path.suffix.lower() == ".gz" else file
 
     def _read(self, file: IO[bytes], size: int) -> bytes:
         """Reads up to `size` bytes. Raises HistoryError if reading or decompressing fails."""
@@ -222,7 +247,7 @@ class History(Iterable[Op]):
         try:
             return decode(text)
         except JSON_ERRORS as error:
-            raise HistoryError(self.path, line, f"not a valid op: {describe_json_error(error)}") from None
+            raise HistoryError(self.path, line, _why_not_an_op(text, error)) from None
 
     def _decode_last(self, tail: bytes, line: int) -> list[Op]:
         """Decodes a last line that has no newline, and returns its op in a list.
@@ -234,7 +259,7 @@ class History(Iterable[Op]):
             return [decode(tail)]
         except JSON_ERRORS as error:
             if line == 1:
-                raise HistoryError(self.path, line, f"not a valid op: {describe_json_error(error)}") from None
+                raise HistoryError(self.path, line, _why_not_an_op(tail, error)) from None
             self.is_truncated = True
             self.notes.append(f"line {line} is truncated ({len(tail)} bytes) and was skipped")
             return []

@@ -11,6 +11,7 @@ import errno
 import importlib
 import json
 import os
+import re
 import sys
 import traceback
 from functools import partial
@@ -205,13 +206,22 @@ def main(arguments: list[str] | None = None) -> None:
 
 def _run_command(arguments: list[str] | None) -> int:
     """Runs the command that the arguments name, reports any exception, and returns the exit code."""
+    words = sys.argv[1:] if arguments is None else arguments
     try:
+        _refuse_typographic_quotes(words)
         result: Any = onethrone.main(args=arguments, prog_name="onethrone", standalone_mode=False)
     except click.exceptions.Exit as stop:
         return stop.exit_code
     except BaseException as error:  # noqa: BLE001 - the last resort: a defect of ours must not look like a verdict
-        return _report_error(error, "--json" in (sys.argv[1:] if arguments is None else arguments))
+        return _report_error(error, "--json" in words)
     return result if isinstance(result, int) else PASSED
+
+
+def _refuse_typographic_quotes(words: list[str]) -> None:
+    """Raises UsageError if a value starts with such a quote, as in a command that was copied from a document."""
+    for word in words:
+        if re.match(r"([\w.-]+=){0,2}[\u2018-\u201f]", word) and not os.path.exists(word):
+            raise UsageError(f"{word}: replace the typographic quotes with straight ones")
 
 
 def _report_error(error: BaseException, as_json: bool) -> int:

@@ -131,7 +131,7 @@ class RunPath(NamedPath):
             click.echo(f"onethrone: {name} refers to {path}", err=True)
         elif not self._or_search and os.path.isdir(path):
             path = shrink_file.failing_run(path) or path
-        if path.suffix == files.PACK_SUFFIX and path.is_file():
+        if path.suffix.lower() == files.PACK_SUFFIX and path.is_file():
             path = _unpacked(path)
         if self._needs_faults and os.path.isdir(path):
             from onethrone.harness.results.run_op import require_known_faults

@@ -30,6 +30,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal
 
+from onethrone import _user_text
 from onethrone._migrations import histories, old_names
 from onethrone.checker import catalog
 from onethrone.checker.guarantees import custom
@@ -42,6 +43,7 @@ from onethrone.harness.plan.options import DEFAULT_WORKLOAD, NO_WORKLOAD
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import run_op
 from onethrone.harness.systems import registry
+from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats.toml import did_you_mean
 from onethrone.harness.workloads.endpoints import Endpoint
 from onethrone.harness.workloads.workers import WorkloadOptions
@@ -264,6 +266,8 @@ def _import(name: str) -> ModuleType:
     """Imports a file, or a module that is installed or in the working directory."""
     if name.endswith(".py"):
         return _import_file(Path(name).resolve())
+    if "." in name and Path(name).is_file():
+        raise UsageError("Python only imports a file whose name ends in .py, in lower case")
     if not all(part.isidentifier() for part in name.split(".")):
         raise UsageError("expected FILE.py:NAME or MODULE:NAME")
     registry.allow_imports(name, Path.cwd())
@@ -274,6 +278,11 @@ def _import_file(file: Path) -> ModuleType:
     """Imports a file as pytest would: as part of its package, and with access to the modules next to that package."""
     if not file.is_file():
         raise UsageError("there is no such file")
+    try:
+        with files.open_file(file) as source:
+            _user_text.refuse_utf16(source.read(2))
+    except OSError as error:
+        raise UsageError(str(error.strerror)) from None
     for module in list(sys.modules.values()):
         if isinstance(module, ModuleType) and vars(module).get("__file__") == str(file):
             return module

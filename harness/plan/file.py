@@ -102,7 +102,7 @@ def save(plan: Plan, path: Path) -> None:
 
     The plan is sealed, so it is trusted for this user from now on (`trust.write`). Raises OSError.
     """
-    if plan.system.endswith(notation.FILES):
+    if notation.has_file_suffix(plan.system):
         copy = path.parent / Path(plan.system).name
         settings = plan.system_settings or registry.load(plan.system).Settings()
         if not (copy.exists() and copy.samefile(plan.system)):

@@ -364,7 +364,7 @@ def is_system_file(path: Path, system: Path) -> bool:
 
     The other files are copied to the hosts.
     """
-    return path.suffix == notation.FILE and (path == system or path.parent.name == saved_copies.NESTED)
+    return path.suffix.lower() == notation.FILE and (path == system or path.parent.name == saved_copies.NESTED)
 
 
 def filled(text: str, values: Mapping[Item, str]) -> str | int:

@@ -96,7 +96,7 @@ def absolute_reference(reference: str, folder: Path) -> str:
 
 def _absolute(text: str, folder: Path) -> str:
     """Returns a --system value with its file paths resolved against `folder`. Raises UsageError."""
-    if text.endswith(notation.FILES) and os.path.isfile(folder / text):
+    if notation.has_file_suffix(text) and os.path.isfile(folder / text):
         return registry.absolute(text, folder)
     registry.refuse_unsupported(text, folder)
     return notation.with_files(text, lambda name: registry.absolute(name, folder))

@@ -120,7 +120,7 @@ def _parse(path: Path) -> tuple[Document, Path | str]:
     """Parses a schedule file. Returns its document, and `where` for `_build`. Raises UsageError."""
     try:
         text = schedules.read(path)
-        if path.suffix == ".json" or text.lstrip().startswith(b"{"):
+        if path.suffix.lower() == ".json" or text.lstrip().startswith("{"):
             return schedules.decode(text, str(path)), str(path)
     except ScheduleError as error:
         raise UsageError(str(error)) from None

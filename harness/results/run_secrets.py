@@ -58,7 +58,7 @@ def redactor_of(path: Path) -> Redactor:
 
 def _is_input(name: Path) -> bool:
     """Returns True if a path in a run's folder is the plan, a system file, or a copy of one of the user's files."""
-    return name.parts[0].endswith((".toml", saved_copies.SUFFIX))
+    return name.parts[0].lower().endswith((".toml", saved_copies.SUFFIX))
 
 
 def is_log(path: Path) -> bool:
@@ -74,7 +74,7 @@ def _in_inputs(paths: Iterable[Path]) -> dict[str, str]:
         text = saved_copies.text_of(path)
         if own_name.endswith(private_files.SOURCE_CODE) and not own_name.endswith(".sh"):
             found = secret_detection.find(text, is_code=True)
-        elif path.suffix == ".toml":  # its strings may hold commands and JSON, which have secrets of their own
+        elif path.suffix.lower() == ".toml":  # its strings may hold commands and JSON, which have secrets of their own
             found = [*logged_secrets.find(text), *secret_detection.find(text)]
         else:
             found = secret_detection.find(text)

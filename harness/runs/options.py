@@ -228,7 +228,7 @@ class PlanSource(NamedTuple):
 def run_path(path: Path) -> Path:
     """Returns the path of a run, or of a file in one, with `latest` resolved and a pack unpacked. Raises UsageError."""
     folders.refuse_campaign(path)
-    if path.suffix == files.PACK_SUFFIX and path.is_file():
+    if path.suffix.lower() == files.PACK_SUFFIX and path.is_file():
         from onethrone.harness.results import packed_run
 
         path = packed_run.unpack(path)

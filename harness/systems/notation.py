@@ -36,7 +36,7 @@ FILES = (FILE, ".yaml", ".yml")
 NO_IMAGES = "To test a container image, use it in a Compose file or a system file (see docs/compose.md)"
 
 _EXAMPLE = "name one system for the cluster, and optionally another for individual hosts, as in zookeeper,n3=onethrone"
-_SYSTEM = re.compile(r"([^=]*?\.(?:toml|ya?ml)|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
+_SYSTEM = re.compile(r"([^=]*?\.(?:toml|ya?ml)|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL | re.IGNORECASE)
 _HOST = re.compile(r"([^@/=]*)=(.*)", re.DOTALL)
 _NEXT_SETTING = re.compile(r"/(?=\w[\w.-]*=)")  # a value may be a path
 
@@ -63,12 +63,17 @@ class EnsembleSpec(NamedTuple):
         return ",".join([*default, *(f"{host}={system}" for host, system in self.by_host.items())])
 
 
+def has_file_suffix(text: str) -> bool:
+    """Returns True if the text ends in one of `FILES`, in upper or lower case."""
+    return text.lower().endswith(FILES)
+
+
 def is_file(text: str) -> bool:
     """Returns True if the whole text is the path of a file that describes a system.
 
     A path that contains a comma or `=` counts only if the file exists.
     """
-    return text.endswith(FILES) and (not {",", "="} & set(text) or os.path.isfile(text))
+    return has_file_suffix(text) and (not {",", "="} & set(text) or os.path.isfile(text))
 
 
 def parse(text: str) -> SystemSpec:

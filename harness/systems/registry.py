@@ -28,7 +28,7 @@ from onethrone.harness.systems import conformance, oldest_releases
 from onethrone.harness.systems.interface import Ensemble, System, SystemSettings, Versioned
 from onethrone.harness.systems.logs.log_formats import LogFormat, LogFormatFiles, SupportsImport
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
-from onethrone.harness.systems.notation import FILES, NO_IMAGES
+from onethrone.harness.systems.notation import NO_IMAGES, has_file_suffix
 from onethrone.harness.util.filesystem import provenance
 from onethrone.harness.util.filesystem.saved_copies import content_of
 from onethrone.harness.util.formats import toml
@@ -72,7 +72,7 @@ def is_installed_file(name: str) -> bool:
 
 def file_of(name: str) -> Path | None:
     """Returns the file that describes a system, given its path or its name. Returns None for a system in Python."""
-    if name.endswith(FILES):
+    if has_file_suffix(name):
         return Path(name)
     installed = _file_named(name)
     return installed[1]() if installed else None
@@ -82,7 +82,7 @@ def _loader_and_plugin(name: str) -> tuple[SystemLoader[type[System]] | None, st
     if file := file_of(name):
         for plugin, loader in sorted(SYSTEM_LOADERS.installed(), key=lambda pair: pair[1].rank):
             # An installed file is a plain system file, and its name has no suffix, so it is not read for keys.
-            if file.name.endswith(loader.suffixes) or (loader.key and _has_key(name, loader.key)):
+            if file.name.lower().endswith(loader.suffixes) or (loader.key and _has_key(name, loader.key)):
                 return loader, plugin
     return None, ""
 
@@ -153,6 +153,10 @@ def refuse_unsupported(text: str, folder: Path = Path()) -> None:
         name = re.sub(r"^[\w.-]+=", "", part.strip())
         if name and name not in names():
             refuse_path(folder / name)
+            if "." in name and os.path.isfile(folder / name) and not has_file_suffix(name):
+                raise UsageError(
+                    f"{name}: the file name must end in {FILE} for a system file, or in .yaml for a Compose file"
+                )
 
 
 def refuse_path(path: Path) -> None:
@@ -165,7 +169,7 @@ def refuse_path(path: Path) -> None:
 def _has_key(name: str, key: str) -> bool:
     """Returns True if `name` is the path of a readable TOML file that has this top-level key."""
     try:
-        return name.endswith(FILE) and key in _keys_in(name, content_of(Path(name)))
+        return name.lower().endswith(FILE) and key in _keys_in(name, content_of(Path(name)))
     except UsageError:
         return False
 
@@ -178,7 +182,7 @@ def _keys_in(name: str, _content: bytes) -> frozenset[str]:
 
 def absolute(name: str, folder: Path) -> str:
     """Returns a system name that works from any directory. A file's path is made absolute, starting from `folder`."""
-    return str(folder.resolve() / name) if name.endswith(FILES) else name
+    return str(folder.resolve() / name) if has_file_suffix(name) else name
 
 
 class _WorkingDirectory:

@@ -189,7 +189,7 @@ class Mirror:
         for path in (Path(os.fsdecode(self._root + name)) for name in kit.named):
             if path.name == saved_copies.ORIGIN:
                 path.write_bytes(self._root + path.read_bytes())
-            elif path.suffix == notation.FILE and _is_system_file(path):
+            elif path.suffix.lower() == notation.FILE and _is_system_file(path):
                 path.write_bytes(self.rooted(self._with_rooted_uploads(path.read_bytes())))
         for folder in (self.campaign / "runs", self.cwd):
             folder.mkdir(parents=True, exist_ok=True)

@@ -13,6 +13,7 @@ A plug-in declares a `system.toml`, and may keep a `log.toml` next to it (see pl
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from onethrone import extension, plugins
@@ -51,5 +52,14 @@ def descriptions() -> dict[str, Path]:
 
 
 def name_of(path: Path) -> str:
-    """Returns the default name for a system file: the name of its installed system, or else its own stem."""
-    return next((name for name, folder in _folders().items() if folder == path.parent), path.stem)
+    """Returns the default name for a system file: the name of its installed system, or else `default_name`."""
+    return next((name for name, folder in _folders().items() if folder == path.parent), default_name(path))
+
+
+def default_name(path: Path) -> str:
+    """Returns a valid name for a system that is as close as possible to the name of its file.
+
+    >>> default_name(Path("etcd-3.5.toml")), default_name(Path("my thing (1).toml")), default_name(Path("系统.toml"))
+    ('etcd-3-5', 'my-thing-1', 'system')
+    """
+    return "-".join(re.findall(r"[A-Za-z0-9_-]+", path.stem)).lstrip("-_")[:31] or "system"

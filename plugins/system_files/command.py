@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import os
 import shlex
 from collections.abc import Sequence
 from functools import partial
@@ -40,7 +39,7 @@ from onethrone.harness.runs.options import (
     source_plan,
     with_consent,
 )
-from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems import registry
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.util.process import exit_codes
 from onethrone.harness.util.terminal import progress
@@ -227,11 +226,6 @@ def _system_to_check(name: str | None, options: Options) -> str:
     if not name and options.keys().isdisjoint(_KEYWORDS):
         raise click.UsageError(
             "Pass a system file or a system name, or use --store and --candidate.", click.get_current_context()
-        )
-    if name and os.path.isfile(name) and not notation.is_file(name):
-        registry.refuse_unsupported(name)
-        raise UsageError(
-            f"{name}: the file name must end in {notation.FILE} for a system file, or in .yaml for a Compose file"
         )
     return str(with_system(options | {"system": name or ""}, boots="hosts" in options)["system"])
 

@@ -39,7 +39,7 @@ from onethrone.harness.systems.script import Script
 from onethrone.harness.util.formats.toml import Document
 from onethrone.harness.util.process import signals
 from onethrone.nemesis.formatting import join_names
-from onethrone.plugins.system_files import programs
+from onethrone.plugins.system_files import programs, sources
 from onethrone.plugins.system_files.commands_on_host import LIBRARY
 from onethrone.plugins.system_files.placeholders import Value
 from onethrone.plugins.system_files.tables import AssumedTable, SystemFile
@@ -125,7 +125,8 @@ def ask(
     UnavailableProgram.
     """
     files = {
-        name: entry.read_bytes() if isinstance(entry, Path) else entry.encode() for name, entry in file.files.items()
+        name: sources.content_of(name, entry) if isinstance(entry, Path) else entry.encode()
+        for name, entry in file.files.items()
     }
     needed = programs.used_by(file.programs, file.start, [file.in_force.command]).values()
     env = dict(env or {})

@@ -584,4 +584,4 @@ class TomlLogFormats(LogFormatFiles):
 
     def load(self, path: Path, run_as: str) -> FileLogFormat | None:
         """Reads a TOML file. Raises UsageError."""
-        return load(path, run_as) if path.name.endswith(".toml") else None
+        return load(path, run_as) if path.name.lower().endswith(".toml") else None

@@ -27,11 +27,13 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path, PurePosixPath
 
+from onethrone import _user_text
 from onethrone.harness import Message, Option, UsageError
 from onethrone.harness.systems.packages import uploads
-from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.filesystem import files, provenance
 from onethrone.harness.util.filesystem.private_files import JAVASCRIPT, may_be_secret
 from onethrone.harness.util.filesystem.saved_copies import text_of
+from onethrone.harness.util.formats.scripts import is_shell_name
 
 PATHS_MAX = 200
 """Once this many paths are collected, the files that scripts mention are no longer added."""
@@ -50,6 +52,16 @@ def is_script(path: Path) -> bool:
     return bool(text_of(path))
 
 
+def _refuse_unreadable_script(path: Path) -> None:
+    """Raises UsageError if the path is a shell or Python script that is in UTF-16, or that cannot be read."""
+    if os.path.isfile(path) and (is_shell_name(path.name) or path.suffix.lower() == ".py"):
+        try:
+            with files.open_file(path) as file:
+                _user_text.refuse_utf16(file.read(2))
+        except OSError as error:
+            raise UsageError(f"{path} cannot be read: {error.strerror}") from None
+
+
 class RequiredFiles:
     """Collects the local files and folders to send to the hosts. `folder` is the user's current directory."""
 
@@ -63,6 +75,8 @@ class RequiredFiles:
 
         Raises UsageError if the command is invalid or cannot work on the hosts.
         """
+        if " " in command and os.path.isfile(self._resolve(command)):  # the user's shell has removed the quotes
+            command = shlex.quote(os.path.expanduser(command))
         try:
             words = shlex.split(command)
         except ValueError as error:
@@ -99,8 +113,8 @@ class RequiredFiles:
 
         Raises UsageError for a relative path that does not exist, and for the Python of a virtual environment.
         """
-        if not re.fullmatch(r"[\w./~+ -]+", word):  # it has shell syntax, which only the shell can expand
-            return word
+        if not re.fullmatch(r"[\w./~+ -]+", word) and not os.path.isfile(self._resolve(word)):
+            return word  # it has shell syntax, which only the shell can expand
         if "/" not in word:
             if shutil.which(word, path=SYSTEM_PATH):
                 return word
@@ -153,6 +167,7 @@ class RequiredFiles:
         if Path(os.path.realpath(os.path.expanduser("~"))).is_relative_to(os.path.realpath(path)):
             remedy = "Move your program's files into a folder of their own."
             raise UsageError(f"{text} would send your whole home directory to the hosts", remedy=remedy)
+        _refuse_unreadable_script(path)
         is_inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder)) if is_inside else path.name
         if self.paths.get(name, path) != path:

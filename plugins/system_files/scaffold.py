@@ -43,9 +43,8 @@ def create(path: Path | None, source: str | None = None) -> list[Path]:
 
 def checked_name(path: Path) -> Path:
     """Returns the path unchanged, or raises UsageError if it is not a valid name for a system file."""
-    if path.suffix != notation.FILE or not schema.NAME.fullmatch(path.stem):
-        message = f"must consist of at most 31 letters, digits, '_' and '-', followed by {notation.FILE}"
-        raise UsageError(f"{path}: the name of a system file {message}")
+    if path.suffix.lower() != notation.FILE or not path.name.isprintable():
+        raise UsageError(f"{path}: the name of a system file must be printable, and end in {notation.FILE}")
     return path
 
 

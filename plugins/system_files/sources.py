@@ -10,7 +10,7 @@ from typing import Any
 from onethrone.harness.util import masking
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.filesystem.saved_copies import BYTES_MAX, copy_path, find, folder_of, is_below, note_origin
-from onethrone.harness.util.formats import toml
+from onethrone.harness.util.formats import scripts, toml
 from onethrone.harness.util.formats.toml import Problem
 from onethrone.plugins.system_files import placeholders
 
@@ -36,10 +36,15 @@ def decode(table: Mapping[str, Any], path: Path, problems: list[Problem]) -> dic
         else:
             entries[name] = found = find(path, source)
             try:
-                files.read(found, BYTES_MAX)
+                content_of(name, found)
             except OSError as error:
                 problems.append(Problem("files", name, f"{found} cannot be read: {error.strerror}"))
     return entries
+
+
+def content_of(name: str, path: Path) -> bytes:
+    """Returns what a host gets for the entry `name = { from = PATH }`. Raises OSError."""
+    return scripts.for_host(name, files.read(path, BYTES_MAX))
 
 
 def _source(entry: Any) -> str | None:
@@ -76,4 +81,4 @@ def copy(sources: Iterable[str], system_file: Path, target: Path) -> None:
 
 def is_compose_file(path: str | os.PathLike[str]) -> bool:
     """Returns True if the path has the suffix of a Compose file. The file is not opened."""
-    return os.fspath(path).endswith((".yaml", ".yml"))
+    return os.fspath(path).lower().endswith((".yaml", ".yml"))

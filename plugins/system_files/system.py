@@ -50,6 +50,7 @@ from onethrone.plugins.system_files import (
     programs,
     roles,
     services,
+    sources,
     steps_on_host,
 )
 from onethrone.plugins.system_files.clients import CommandClients
@@ -218,7 +219,7 @@ def with_settings[File: _HasSettings](
 
 def first_comment(path: Path) -> str:
     """Returns the text of the comment on a file's first line, or "" if that line is not a comment."""
-    line = files.read(path, files.PLAN_BYTES_MAX).decode(errors="replace").partition("\n")[0]
+    line = files.read_text(path).partition("\n")[0]
     return line.lstrip("# ").strip() if line.startswith("#") else ""
 
 
@@ -395,7 +396,7 @@ class TomlSystem:
         file, directory = self._file, next((node.directory for node in self._nodes.values()), "")
 
         def configuration() -> bytes:
-            contents = {name: file_content(entry, values) for name, entry in file.files.items()}
+            contents = {name: file_content(name, entry, values) for name, entry in file.files.items()}
             return json.dumps({"user": file.user, "start": fill(start, values), "files": contents}).encode()
 
         argv = ("python3", "-S", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}")
@@ -624,7 +625,7 @@ class TomlSystem:
             "poll_driver": file.poll.driver,
             "every_s": file.poll.every_s,
             "ticks": bool(file.sources("alias")),
-            "files": {name: file_content(entry, values) for name, entry in file.files.items()},
+            "files": {name: file_content(name, entry, values) for name, entry in file.files.items()},
             "clients": file.clients
             and {
                 "address": address,
@@ -732,9 +733,11 @@ def filled_events(events: Mapping[str, EventLines], values: Mapping[str, str]) -
     return {name: [[fill(text, values) for text in line] for line in lines] for name, lines in events.items()}
 
 
-def file_content(entry: str | Path, values: Mapping[str, str]) -> str:
-    """Returns the content of an entry of `[files]`: an inline text with its placeholders filled in, or a file as it is.
+def file_content(name: str, entry: str | Path, values: Mapping[str, str]) -> str:
+    """Returns the content of an entry of `[files]`: an inline text with its placeholders filled in, or a file.
 
     Bytes that are not valid UTF-8 are escaped as surrogates, so that JSON can carry them.
     """
-    return fill(entry, values) if isinstance(entry, str) else entry.read_bytes().decode(errors="surrogateescape")
+    if isinstance(entry, str):
+        return fill(entry, values)
+    return sources.content_of(name, entry).decode(errors="surrogateescape")

@@ -380,7 +380,7 @@ class SystemFile(msgspec.Struct, frozen=True):
     log_files: Texts = ()
     """The server's log files. Prefer stdout, because a kill can lose a file's last lines."""
     name: str = ""
-    """The name of the runs. It defaults to the name of the file."""
+    """The name of the runs. It defaults to the name of the file, with `-` for dots and spaces."""
     title: str = ""
     """The display name in reports. The version is appended to it."""
     id: str = "{host}"

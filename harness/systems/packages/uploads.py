@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from onethrone.harness.systems.packages.program_cache import Contents, UnavailableProgram, digest, version_key
-from onethrone.harness.util.filesystem import provenance
+from onethrone.harness.util.filesystem import files, provenance
+from onethrone.harness.util.formats import scripts
 from onethrone.harness.util.terminal import progress
 
 BYTES_MAX = 4 << 30
@@ -71,7 +72,20 @@ def copy(source: Path, expected_sha256: str, name: str, folder: Path) -> Content
         raise UnavailableProgram(
             f"{source} changed while it was being copied", remedy="Wait for the build to finish, and try again."
         )
-    return Contents("", expected_sha256)
+    copies = [path for path in files.walk(folder) if path.is_file() and not path.is_symlink()]
+    converted = [path for path in copies if _convert_script(source.name if path == target else path.name, path)]
+    return Contents("", sha256(target) if converted else expected_sha256)
+
+
+def _convert_script(name: str, copied: Path) -> bool:
+    """Rewrites the copy of the file `name`, and returns True, if it is a script from Windows. Raises OSError."""
+    with copied.open("rb") as file:
+        start = file.read(scripts.FIRST_LINE_BYTES)
+    if not scripts.is_from_windows(name, start):
+        return False
+    copied.chmod(0o755)  # Windows has no permission to execute, and the original may be read-only
+    copied.write_bytes(scripts.for_host(name, copied.read_bytes()))
+    return True
 
 
 def contents(source: Path) -> Iterator[Path]:

@@ -19,6 +19,7 @@ from typing import IO
 
 import msgspec
 
+from onethrone import _user_text
 from onethrone._migrations import UnreadableFormat, chain
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
@@ -42,6 +43,11 @@ def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
             if size > bytes_max:
                 raise OSError(errno.EFBIG, f"it is larger than {bytes_max >> 20} MB", str(path))
     return b"".join(parts)
+
+
+def read_text(path: Path, bytes_max: int = PLAN_BYTES_MAX) -> str:
+    """Like `read`, for a text file that a user may have saved. Also raises OSError if it is not UTF-8."""
+    return _user_text.decode(read(path, bytes_max))
 
 
 def read_saved(path: Path, file_name: str = "") -> bytes:

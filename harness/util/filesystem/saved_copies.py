@@ -42,8 +42,8 @@ def text_of(path: Path) -> str:
 
     An empty file gives a newline, so that the result is truthy for every text file.
     """
-    with contextlib.suppress(OSError, UnicodeDecodeError):
-        text = files.read(path, BYTES_MAX).decode()
+    with contextlib.suppress(OSError):
+        text = files.read_text(path, BYTES_MAX)
         if "\0" in text:
             return ""
         return text or "\n"

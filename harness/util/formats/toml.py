@@ -14,6 +14,7 @@ Example: `decode({"names": "n1"}, HostsPlan, problems, "hosts")` returns `HostsP
 from __future__ import annotations
 
 import difflib
+import os
 import re
 import tomllib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -23,6 +24,7 @@ from typing import Annotated, Any, Literal, NamedTuple, get_args, get_origin, ge
 
 import msgspec
 
+from onethrone import _user_text
 from onethrone._migrations import chain, plans
 from onethrone.checker.text import synonyms
 from onethrone.harness import Message, Text, UsageError, joined
@@ -100,24 +102,19 @@ def _is_saved_plan(plan: Document, path: Path) -> bool:
 def parse(path: Path, remedy: str = "", *, noun: str = "plan") -> Document:
     """Like `read`, but returns the file as it is."""
     try:
-        text = files.read(path, files.PLAN_BYTES_MAX).decode()
+        text = files.read_text(path)
         long_lines = [number for number, line in enumerate(text.split("\n"), 1) if line.count(".") > DOTS_MAX]
         if not long_lines:
             return tomllib.loads(text)
         reason = f"line {long_lines[0]} has more than {DOTS_MAX} dots"
     except FileNotFoundError:
+        if os.path.isfile(f"{path}.txt"):  # Notepad adds this, and Windows hides it
+            remedy = f"There is a file {path.name}.txt. Remove the .txt from its name."
         raise UsageError(f"{path}: there is no such {noun}", remedy=remedy) from None
     except OSError as error:
         reason = str(error.strerror)
-    except UnicodeDecodeError:
-        reason = "it is not valid UTF-8"
     except tomllib.TOMLDecodeError as error:
-        position = re.search(r"\((at .*)\)$", str(error))
-        duplicate = str(error).startswith(("Cannot overwrite", "Cannot declare"))
-        reason = "the same key or table appears twice" if duplicate else "invalid TOML"
-        reason += f" {position[1]}" if position else ""
-        if not duplicate:
-            reason += _missing_quotes(text, str(error))
+        reason = _describe_syntax_error(text, error)
     except RecursionError:
         reason = "its brackets are nested too deeply"
     except ValueError:  # a number with thousands of digits, or a date that no calendar has
@@ -125,12 +122,20 @@ def parse(path: Path, remedy: str = "", *, noun: str = "plan") -> Document:
     raise UsageError(f"{path}: cannot be read as a {noun}: {reason}")
 
 
-def _missing_quotes(text: str, error: str) -> str:
-    """Returns a hint to append to a parse error if the failing line has an unquoted string, and otherwise ""."""
-    number = re.search(r"at line (\d+)", error)
-    line = text.split("\n")[int(number[1]) - 1] if number else text.rpartition("\n")[2]
-    bare = re.fullmatch(r"\s*([\w.-]{1,50}) *= *([\w@.:-]{1,50})\s*", line)
-    return f'; strings need quotes: {bare[1]} = "{bare[2]}"' if bare else ""
+def _describe_syntax_error(text: str, error: tomllib.TOMLDecodeError) -> str:
+    """Says where the text is invalid, and why, if the cause is a common one."""
+    position = "at end of document" if error.pos >= len(text) else f"at line {error.lineno}, column {error.colno}"
+    if error.msg.startswith(("Cannot overwrite", "Cannot declare")):
+        return f"the same key or table appears twice {position}"
+    line = error.lineno
+    if error.msg == 'Expected "\'"':  # tomllib searches the whole rest of the file for the closing quote
+        line = text.count("\n", 0, text.rindex("'")) + 1
+        position = f"at line {line}"
+    if hint := _user_text.syntax_hint(text, line):
+        return f"invalid TOML {position}{hint}"
+    if bare := re.fullmatch(r"\s*([\w.-]{1,50}) *= *([\w@.:-]{1,50})\s*", text.split("\n")[line - 1]):
+        return f'invalid TOML {position}; strings need quotes: {bare[1]} = "{bare[2]}"'
+    return f"invalid TOML {position}"
 
 
 def raise_problems(path: Path | str, problems: Sequence[Problem]) -> None:
@@ -162,7 +167,7 @@ def _located(path: Path | str, problems: Sequence[Problem]) -> list[Message]:
 def _text(path: Path) -> str:
     """Returns the text of a file, or "" if it cannot be read."""
     try:
-        return files.read(path, files.PLAN_BYTES_MAX).decode(errors="replace")
+        return files.read_text(path)
     except OSError:
         return ""
 

@@ -10,6 +10,7 @@ The options --upload and --pypi apply to every application that has a command.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -23,6 +24,7 @@ from onethrone.harness import Message, Option, Text, UsageError
 from onethrone.harness.plan.option_steps import OptionSteps, PlanRequest
 from onethrone.harness.plan.options import OptionValues, StrPath
 from onethrone.harness.plan.schema import Plan
+from onethrone.harness.util.filesystem import saved_copies
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.plugins.applications.plan import checks as application_checks
@@ -36,6 +38,7 @@ NONE = "none"
 """The value of --application that removes the applications of a plan or a saved run."""
 OPTION = Option("application")
 
+_DATA_SUFFIXES = (".txt", ".json", ".yaml", ".yml")
 _URL = re.compile(r"(?:[A-Z]+ +)?(?:[A-Za-z][\w+.-]*://\S*|[\w.-]+:\d+(?:/\S*)?)")
 """Also matches `api:8080/products`, so that the error asks for `http://`, instead of calling it an unknown command."""
 
@@ -59,15 +62,31 @@ def table_of(spec: ApplicationSpec) -> Document:
     """Returns the `[[applications]]` table that one value of --application stands for.
 
     A URL becomes `read`, the path of a TOML file becomes `file`, and other text `command`. A mapping is the table.
+    Raises UsageError for a file that is neither.
     """
     if isinstance(spec, Mapping):
         return {key: _as_in_toml(value) for key, value in spec.items()}
     text = os.fspath(spec).strip()
     if _URL.fullmatch(text):
         return {"read": text}
-    if text.endswith(".toml") and (len(text.split()) == 1 or os.path.isfile(text)):
+    if text.lower().endswith(".toml") and (len(text.split()) == 1 or os.path.isfile(text)):
         return {"file": text}
+    if _is_data_file(Path(os.path.expanduser(text))):
+        raise UsageError(
+            f"{text} is not a program, and an application file must be TOML, with a name that ends in .toml",
+            where=Option("application"),
+            remedy="Rename the file. Windows may hide the end of its name.",
+        )
     return {"command": text}
+
+
+def _is_data_file(path: Path) -> bool:
+    """Returns True if the path is a file whose name or content shows that it cannot be executed."""
+    if not os.path.isfile(path) or saved_copies.text_of(path).startswith("#!"):
+        return False
+    with contextlib.suppress(UsageError):
+        return bool(toml.parse(path))  # a shell script that is valid TOML would only set variables
+    return path.suffix.lower() in _DATA_SUFFIXES or ".toml." in path.name.lower()
 
 
 def _as_in_toml(value: Any) -> Any:

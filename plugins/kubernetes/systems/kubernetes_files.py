@@ -73,7 +73,7 @@ def _describe_file(path: Path) -> str:
         return _BY_NAME[path.name]
     if path.name.endswith((".tgz", ".tar.gz")):
         return "a packaged Helm chart" if "/Chart.yaml\0" in _head(path) else ""
-    text = _head(path) if path.suffix in _MANIFESTS else ""
+    text = _head(path) if path.suffix.lower() in _MANIFESTS else ""
     is_in_chart = any(os.path.isfile(folder / "Chart.yaml") for folder in path.absolute().parents[:2])
     is_compose = re.search(r'(?m)^(services|include) *:|"services" *: *\{', text)
     if not text or (is_compose and not (is_in_chart and path.stem == "values")):  # its `configs` may hold a manifest

@@ -35,6 +35,7 @@ from onethrone.plugins.leases.checker.run_part import THROUGH_LEASE
 from onethrone.plugins.leases.systems import stores, work_reports
 from onethrone.plugins.leases.systems.parts import is_lease
 from onethrone.plugins.system_files import commands_on_host, images, placeholders, programs, schema, sources
+from onethrone.plugins.system_files.catalog import default_name
 from onethrone.plugins.system_files.tables import Patterns, PeersTable, Texts, declared_s
 from onethrone.systems import Port
 
@@ -148,7 +149,7 @@ def parse(document: Document, path: Path, settings: Mapping[str, placeholders.Va
     file = toml.decode(document, LeaseFile, problems)
     file = msgspec.structs.replace(
         file,
-        name=file.name or path.stem,
+        name=file.name or default_name(path),
         store=notation.with_files(file.store, lambda name: str(_find_store(path, name))),
         files=sources.decode(file.files, path, problems),
         programs=programs.decode(file.programs, path, problems),

@@ -307,7 +307,7 @@ def _system_name(store: str) -> str:
     """Returns the name or path under which the registry loads a lock service. Raises UsageError if it is unknown."""
     if file := _own_files().get(store):
         return str(file)
-    if store in registry.names() or store.endswith(notation.FILES) or ":" in store:
+    if store in registry.names() or notation.has_file_suffix(store) or ":" in store:
         return store
     raise UsageError(
         f"unknown lock service {store!r}{toml.did_you_mean(store, [*names(), *registry.names()])}",

@@ -313,7 +313,7 @@ class LeaseSystem:
             user=file.user,
             env=environment | self.store.environment(node, index),
             files=self.store.files(node, index)
-            | {name: file_content(entry, values) for name, entry in file.files.items()},
+            | {name: file_content(name, entry, values) for name, entry in file.files.items()},
             host_files=self.store.table.lab_files if node.name else {},  # only lab hosts have names
             patterns={
                 key: tuple(

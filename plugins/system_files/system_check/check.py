@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone import _user_text
 from onethrone.checker import history
 from onethrone.checker.history.reader import open_file
 from onethrone.checker.text.plural import plural
@@ -246,6 +247,8 @@ def read_lines(path: Path, below: Path | None = None) -> Iterator[str]:
                     f"{path}: the log is larger than 1 GB", remedy="Pass an excerpt that contains an election."
                 )
             while line := file.readline(LINE_BYTES_MAX):
-                yield line.decode(errors="replace").removesuffix("\n")
+                if file.tell() == len(line):
+                    _user_text.refuse_utf16(line)
+                yield line.decode("utf-8-sig", errors="replace").removesuffix("\n").removesuffix("\r")
     except OSError as error:
         raise UsageError(f"{path}: cannot read the log: {error.strerror}") from None
