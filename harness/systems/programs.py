@@ -32,8 +32,8 @@ class _Uploads(ProgramSource):
         """Copies the file or folder into the cache."""
         name, path = request.program.name, Path(request.program.origin)
         sha256 = uploads.sha256(path)
-        request = ["upload", name, path.suffix, sha256]  # the suffix says whether it is a script
-        return cached(name, request, functools.partial(uploads.copy, path, sha256, name))
+        key = ["upload", name, path.suffix, sha256]  # the suffix says whether it is a script
+        return cached(name, key, functools.partial(uploads.copy, path, sha256, name))
 
     def problems(self, program: Program) -> Iterator[str]:
         """Accepts any path."""
