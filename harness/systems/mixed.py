@@ -14,6 +14,7 @@ The mixed cluster is a system itself:
 6.  A fault can be triggered by an event that every system has. Each host watches for its own system's log lines.
 7.  All systems speak one protocol, so the first host's clients are used. There are no clients if any system has none.
 8.  Membership changes are possible if every system supports them.
+9.  Services, such as Sentinels, run the release that is named for the whole cluster.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ def create(default: str, by_host: Mapping[str, str], settings: SystemSettings | 
     instances = {system: _create_one(system, settings, ensemble) for system in dict.fromkeys(systems.values())}
     if len(instances) == 1:
         return next(iter(instances.values()))
-    return MixedSystem({host: instances[system] for host, system in systems.items()})
+    return MixedSystem({host: instances[system] for host, system in systems.items()}, instances.get(default))
 
 
 def _require_mixable(systems: Iterable[str]) -> None:
@@ -92,10 +93,14 @@ class MixedSystem:
 
     Settings = SystemSettings
 
-    def __init__(self, systems: Mapping[str, System]) -> None:
-        """Combines the systems, which are given by host. Raises UsageError if they cannot run in the same cluster."""
+    def __init__(self, systems: Mapping[str, System], default: System | None = None) -> None:
+        """Combines the systems, which are given by host. Raises UsageError if they cannot run in the same cluster.
+
+        The services are those of `default`, or else of the first host's system.
+        """
         self._systems = systems
         first, *others = dict.fromkeys(systems.values())
+        self._default = default or first
         self._profiles = [system.profile() for system in (first, *others)]
         for other, profile in zip(others, self._profiles[1:], strict=True):
             if type(other) is not type(first):
@@ -128,6 +133,7 @@ class MixedSystem:
             ),
             clients=weakest.clients if all(profile.clients for profile in profiles) else None,
             reports_from=" and ".join(dict.fromkeys(filter(None, (profile.reports_from for profile in profiles)))),
+            services=self._default.profile().services,
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
 
@@ -150,8 +156,8 @@ class MixedSystem:
         return set.intersection(*(set(system.server(host).events) for host, system in self._systems.items()))
 
     def on(self, host: str) -> System:
-        """Returns the system that a host runs."""
-        return self._systems[host]
+        """Returns the system that a host runs, or to which the service on that host belongs."""
+        return self._systems.get(host, self._default)
 
 
 def weakest_of(profiles: Sequence[Profile]) -> Profile:
