@@ -12,6 +12,7 @@ import time
 from functools import cache
 from typing import Any
 
+import yaml
 from pymongo import MongoClient, WriteConcern
 from pymongo.errors import PyMongoError
 
@@ -21,22 +22,55 @@ START_S = 30
 REFUSED = 3
 REFUSALS = ("ConfigurationInProgress", "NewReplicaSetConfigurationIncompatible", "NodeNotFound")
 """The errors of `replSetReconfig` that come before it stores the new configuration."""
+KEYS = {
+    "replSet": ("replication.replSetName", "replication.replSet"),
+    "keyFile": ("security.keyFile",),
+    "tlsMode": ("net.tls.mode",),
+    "tlsClusterFile": ("net.tls.clusterFile",),
+    "tlsClusterPassword": ("net.tls.clusterPassword",),
+    "tlsCertificateKeyFile": ("net.tls.certificateKeyFile",),
+    "tlsCertificateKeyFilePassword": ("net.tls.certificateKeyFilePassword",),
+    "sslMode": ("net.ssl.mode",),
+    "sslClusterFile": ("net.ssl.clusterFile",),
+    "sslClusterPassword": ("net.ssl.clusterPassword",),
+    "sslPEMKeyFile": ("net.ssl.PEMKeyFile",),
+    "sslPEMKeyPassword": ("net.ssl.PEMKeyPassword",),
+}
+"""The keys in the configuration file for each flag of mongod that we need."""
 CERTIFICATES = (
-    (("tlsClusterFile", "clusterFile"), ("tlsClusterPassword", "clusterPassword")),
-    (("tlsCertificateKeyFile", "certificateKeyFile"), ("tlsCertificateKeyFilePassword", "certificateKeyFilePassword")),
-    (("sslPEMKeyFile", "PEMKeyFile"), ("sslPEMKeyPassword", "PEMKeyPassword")),
+    ("tlsClusterFile", "tlsClusterPassword"),
+    ("sslClusterFile", "sslClusterPassword"),
+    ("tlsCertificateKeyFile", "tlsCertificateKeyFilePassword"),
+    ("sslPEMKeyFile", "sslPEMKeyPassword"),
 )
-"""The flag and the key for each certificate of a server, and for its password, in the order that the server prefers."""
+"""The flags for each certificate of a server and for its password, in the order that the server prefers."""
 
 
-def option(process: on_host.Process, flag: str, key: str = "") -> str:
-    """Returns a mongod option from its command line, or else from its configuration file, or "" if it is not set.
+def parse_yaml(text: str) -> Any:
+    """Parses YAML, and leaves each value a string, so that a name such as `010` or `on` stays as it is."""
+    return yaml.load(text, getattr(yaml, "CBaseLoader", yaml.BaseLoader))
 
-    `key` is a regular expression for the option's name in the file, if that differs from `flag`.
-    """
-    config = process.read(process.option("--config") or process.option("-f"))
-    values = re.findall(rf"""^[^#\n]*\b{key or flag} *[:=] *["']?([^\s"'#,}}]+)""", config, re.MULTILINE)
-    return process.option(f"--{flag}", "".join(values[-1:]))
+
+def flat(table: dict[str, Any], prefix: str = "") -> dict[str, Any]:
+    """Flattens nested tables into one dict with dotted keys, such as `net.tls.mode`."""
+    values: dict[str, Any] = {}
+    for key, value in table.items():
+        values |= flat(value, f"{prefix}{key}.") if isinstance(value, dict) else {f"{prefix}{key}": value}
+    return values
+
+
+def option(process: on_host.Process, flag: str) -> str:
+    """Returns a mongod option from its command line, or else from its configuration file, or "" if it is not set."""
+    text = process.read(process.option("--config") or process.option("-f"))
+    try:
+        config = parse_yaml(text)
+    except yaml.YAMLError:
+        config = None
+    if isinstance(config, dict):
+        values = [value for key, value in flat(config).items() if key in KEYS[flag]]
+    else:  # mongod then reads its old format, which has a line FLAG=VALUE for each option
+        values = re.findall(rf"^[ \t]*{flag}[ \t]*=([^#\n]*)", text, re.MULTILINE)
+    return process.option(f"--{flag}", "".join(values[-1:]).strip())
 
 
 def login(process: on_host.Process) -> dict[str, str]:
@@ -46,8 +80,9 @@ def login(process: on_host.Process) -> dict[str, str]:
     """
     if not (path := option(process, "keyFile")):
         return {}
-    if key := re.search(r"[\w+/=][\w+/=\s]*", process.read(path)):  # the first, if it is a list
-        return {"username": "__system", "password": "".join(key[0].split()), "authSource": "local"}
+    if keys := parse_yaml(process.read(path)):
+        key = keys[0] if isinstance(keys, list) else keys
+        return {"username": "__system", "password": "".join(key.split()), "authSource": "local"}
     return {
         "username": process.secret("MONGO_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER") or "root",
         "password": process.secret("MONGO_INITDB_ROOT_PASSWORD", "MONGODB_ROOT_PASSWORD"),
@@ -60,14 +95,14 @@ def tls(process: on_host.Process) -> dict[str, Any]:
     The client presents the certificate with which the server itself connects to its peers. It need not verify the
     server, because it has found the process that listens on the port.
     """
-    if not any(option(process, flag, "mode").startswith("require") for flag in ("tlsMode", "sslMode")):
+    if not any(option(process, flag).startswith("require") for flag in ("tlsMode", "sslMode")):
         return {}
     options: dict[str, Any] = {"tls": True, "tlsInsecure": True}
     for file, password in CERTIFICATES:
-        if path := option(process, *file):
+        if path := option(process, file):
             options["tlsCertificateKeyFile"] = process.path(path)
             # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
-            options["tlsCertificateKeyFilePassword"] = option(process, *password) or "none"
+            options["tlsCertificateKeyFilePassword"] = option(process, password) or "none"
             break
     return options
 
@@ -81,7 +116,7 @@ def mongod() -> on_host.Process:
     deadline = time.monotonic() + START_S
     while time.monotonic() < deadline:
         for process in on_host.find_all("mongod"):
-            if process.ports and option(process, "replSet", "replSet(?:Name)?"):
+            if process.ports and option(process, "replSet"):
                 return process
         time.sleep(0.1)
     sys.exit("no replica set member (mongod) is listening on this host")
@@ -165,7 +200,7 @@ def initiate(timeout_s: str, *members: str) -> None:
     if "setName" not in local().admin.command("hello"):
         timeout_ms = round(float(timeout_s) * 1000)
         config = {
-            "_id": option(mongod(), "replSet", "replSet(?:Name)?").partition("/")[0],
+            "_id": option(mongod(), "replSet").partition("/")[0],
             "members": [{"_id": index, "host": member} for index, member in enumerate(members)],
             "settings": {"electionTimeoutMillis": timeout_ms, "heartbeatIntervalMillis": min(2000, timeout_ms // 5)},
         }

@@ -51,7 +51,7 @@ def members() -> None:
 def settings() -> None:
     """Prints the running server's settings and ports as JSON."""
     process = on_host.find("mongod")
-    name = option(process, "replSet", "replSet(?:Name)?").partition("/")[0]
+    name = option(process, "replSet").partition("/")[0]
     if not process.ports:
         sys.exit("mongod is not listening yet")
     if not name:
