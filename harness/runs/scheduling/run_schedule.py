@@ -366,11 +366,16 @@ def expected_capabilities(plan: Plan, system: System, fault_types: Iterable[str]
     """
     spec = host_spec(plan.hosts)
     backends = {backend for backend in backends_of(plugins_of(plan, system)).values() if backend.common}
-    backends.update(backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends)
+    needed = {backend for fault_type in fault_types for backend in FAULT_TYPES[fault_type].backends}
+    backends.update(needed)
     if is_lab(spec):
         backends.update((RESOLVER, MOUNT))
     of_host = {backend.name: "" for backend in backends} | dict.fromkeys(power_capabilities(plan), "")
-    return usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, of_host), system, plan)
+    capabilities = usable_capabilities(dict.fromkeys(roles_of(plan, system).hosts, of_host), system, plan)
+    if system.profile().provisional:  # only the first boot shows which system this is, and so what it offers
+        for own in capabilities.values():
+            own.update({backend.name: "" for backend in needed & {STEP_DOWN, CLIENTS}})
+    return capabilities
 
 
 def impossible_usual_fault_types(plan: Plan, system: System, capabilities: Capabilities) -> dict[str, str]:
