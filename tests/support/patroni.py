@@ -41,10 +41,10 @@ address, port, api = socket.gethostbyname(name), env("PGPORT", "5432"), env("API
 users = {"superuser": ("postgres", "SUPERUSER", "zalando"), "replication": ("standby", "STANDBY", "standby")}
 config = {
     "scope": env("SCOPE", "dummy"),
-    "name": name,
-    "restapi": {"listen": f"0.0.0.0:{api}", "connect_address": f"{address}:{api}"},
+    "restapi": {"listen": f":{api}", "connect_address": f"{address}:{api}"},
     "bootstrap": {"dcs": {"ttl": 30, "loop_wait": 10, "retry_timeout": 10, "postgresql": {"use_pg_rewind": True}}},
     "postgresql": {
+        "name": name,
         "listen": f"*:{port}",
         "connect_address": f"{address}:{port}",
         "data_dir": "/home/postgres/pgdata/data",

@@ -7,13 +7,17 @@ python3 client.py advisory_locks   print how many advisory locks are held, ten t
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import http.client
 import itertools
 import json
 import os
 import re
 import socket
+import ssl
 import sys
+from base64 import b64encode
 from typing import Any
 
 import psycopg2
@@ -33,11 +37,11 @@ ADVISORY_LOCKS = "SELECT (SELECT count(*) FROM pg_locks WHERE locktype = 'adviso
 LOCK_SAMPLES = 20
 REST_API_S = 3.0
 """Seconds to wait for Patroni's answer. It may itself wait 2 s for a candidate before it refuses a switchover."""
+API_ERRORS = (OSError, ValueError, http.client.HTTPException)
 PRECONDITION_FAILED = 412
 LAG_MAX_BYTES = 1 << 20
 """Patroni's default for `maximum_lag_on_failover`."""
 VARIABLES = {
-    "NAME": "name",
     "SUPERUSER_USERNAME": "postgresql.authentication.superuser.username",
     "SUPERUSER_PASSWORD": "postgresql.authentication.superuser.password",
     "RESTAPI_USERNAME": "restapi.authentication.username",
@@ -47,7 +51,10 @@ VARIABLES = {
 
 
 class Patroni:
-    """This host's Patroni, and its local configuration.  Raises `on_host.NotRunning`."""
+    """This host's Patroni, and its local configuration.  Raises `on_host.NotRunning`.
+
+    The configuration has what the REST API does not tell, such as the logins and the address of the DCS.
+    """
 
     def __init__(self) -> None:
         self.values: dict[str, Any] = {}
@@ -201,25 +208,30 @@ def one_line(message: object) -> str:
     return " ".join(str(message).partition("\n")[0].split())
 
 
-def rest_api(path: str, body: dict[str, str] | None = None) -> tuple[int, str]:
-    """Sends a GET, or a POST of `body`, to this host's Patroni. Returns the status and the text. Raises OSError."""
-    import ssl
-    import urllib.request
-    from base64 import b64encode
-
+def rest_api(path: str, body: dict[str, str] | None = None, timeout_s: float = REST_API_S) -> tuple[int, str]:
+    """Sends a GET, or a POST of `body`, to this host's Patroni. Returns the status and the text. Raises API_ERRORS."""
     values, port = patroni().values, patroni().port("restapi", 8008)
-    scheme = "https" if "restapi.certfile" in values else "http"
-    url = f"{scheme}://{patroni().process.address(port)}:{port}{path}"
+    address = patroni().process.address(port)
+    connection = http.client.HTTPConnection(address, port, timeout_s)
+    if "restapi.certfile" in values:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the request stays on this host
+        connection = http.client.HTTPSConnection(address, port, timeout=timeout_s, context=context)
     login = ":".join(str(values.get(f"restapi.authentication.{key}")) for key in ("username", "password"))
     headers = {"Authorization": f"Basic {b64encode(login.encode()).decode()}"}
-    request = urllib.request.Request(url, json.dumps(body).encode() if body else None, headers)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the request stays on this host
-    opener = urllib.request.OpenerDirector()
-    for handler in (urllib.request.HTTPHandler(), urllib.request.HTTPSHandler(context=context)):
-        opener.add_handler(handler)
-    with opener.open(request, timeout=REST_API_S) as response:
+    with contextlib.closing(connection):
+        connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+        response = connection.getresponse()
         return response.status, response.read().decode()
+
+
+def status(timeout_s: float = REST_API_S) -> dict[str, Any]:
+    """Returns what this host's Patroni says about itself and its PostgreSQL, or {} if it does not answer."""
+    try:
+        return dict(json.loads(rest_api("/patroni", timeout_s=timeout_s)[1]))
+    except API_ERRORS:
+        patroni.cache_clear()  # the next Patroni may have another configuration
+        return {}
 
 
 def lag_bytes(member: dict[str, Any]) -> float:
@@ -246,31 +258,32 @@ def request_switchover(leader: str, members: list[dict[str, Any]]) -> str:
     bodies = [{"leader": leader, "candidate": member["name"]} for member in eligible]
     for body in bodies or [{"leader": leader}]:  # without a candidate, Patroni gives the reason in its own words
         try:
-            status, text = rest_api("/switchover", body)
+            code, text = rest_api("/switchover", body)
         except socket.timeout:
             # Patroni refuses at once, but confirms only when the switchover is complete.
             return f"accepted: switching over to {body.get('candidate', 'any replica')}"
-        if status != PRECONDITION_FAILED:
+        if code != PRECONDITION_FAILED:
             break
-    if status == 200 or text.startswith(("Switchover failed", "Switchover status unknown")):
+    if code == 200 or text.startswith(("Switchover failed", "Switchover status unknown")):
         return f"accepted: {text}"
-    if status in (401, 403):
+    if code in (401, 403):
         return f"Patroni's REST API denied access with the credentials in its configuration: {text}"
     if eligible and lag_bytes(eligible[0]) > LAG_MAX_BYTES:
         return f"the replicas are still catching up: {text}"
-    return f"refused: {text}" if status == PRECONDITION_FAILED else f"status {status}: {text}"
+    return f"refused: {text}" if code == PRECONDITION_FAILED else f"status {code}: {text}"
 
 
 def switchover() -> None:
     """Asks this host's Patroni to hand over to a named replica if it is the leader, and prints the outcome."""
     try:
-        name = str(patroni().values["name"])
         members = json.loads(rest_api("/cluster")[1])["members"]
-        if any(member["name"] == name and member["role"] == "leader" for member in members):
-            print(request_switchover(name, members))
+        leader = next((member["name"] for member in members if member["role"] == "leader"), None)
+        # The status has the member's own name only since Patroni 3.2, but every release says whether it leads.
+        if leader is not None and rest_api("/leader")[0] == 200:
+            print(request_switchover(leader, members))
         else:
             print("this server is not the primary")
-    except (OSError, ValueError) as error:
+    except API_ERRORS as error:
         print(f"cannot use Patroni's REST API: {one_line(error)}")
 
 

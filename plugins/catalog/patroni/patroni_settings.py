@@ -7,19 +7,19 @@ them in its data directory. Its tags, its ports and the address of the DCS are i
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import os
 import re
+import socket
 import time
 from typing import TYPE_CHECKING, Any
 
 import psycopg2
 
 if TYPE_CHECKING:
-    from onethrone.plugins.catalog.patroni.patroni_client import connect, flat, one_line, patroni
+    from onethrone.plugins.catalog.patroni.patroni_client import connect, flat, one_line, patroni, status
 else:
-    from client import connect, flat, one_line, patroni
+    from client import connect, flat, one_line, patroni, status
 
 STORES = ("etcd", "etcd3", "consul", "zookeeper", "raft")
 STANDBYS = "postgresql.parameters.synchronous_standby_names"
@@ -204,17 +204,6 @@ def proxy() -> str:
     return ""
 
 
-def releases(local: dict[str, Any]) -> dict[str, str]:
-    """Returns the versions of PostgreSQL and Patroni, as far as they can be read without a login or TLS."""
-    found = {"PostgreSQL": patroni().process.read(f"{local.get('postgresql.data_dir')}/PG_VERSION").strip()[:20]}
-    port = patroni().port("restapi", 8008)
-    with contextlib.suppress(OSError, http.client.HTTPException, ValueError, KeyError):
-        api = http.client.HTTPConnection(patroni().process.address(port), port, timeout=2)
-        api.request("GET", "/patroni")
-        found["Patroni"] = json.load(api.getresponse())["patroni"]["version"]
-    return found
-
-
 def answer() -> dict[str, Any]:
     """Returns everything that this script prints: the settings, ports, versions and role of this host's Patroni."""
     local = patroni().values
@@ -222,12 +211,15 @@ def answer() -> dict[str, Any]:
     port = patroni().port("postgresql", 5432)
     ineligible_setting, why = why_never_promoted(dynamic, local) or ("", "")
     is_standby = any(dynamic.get(f"standby_cluster.{key}") for key in ("host", "port", "restore_command"))
+    member = status().get("patroni", {})
+    postgres_version = patroni().process.read(f"{local.get('postgresql.data_dir')}/PG_VERSION").strip()[:20]
+    name = member.get("name") or socket.gethostname()  # Patroni says its name only since 3.2
     return {
         "settings": settings(dynamic, local) | in_session,
         "inferred": ["proxy"],  # only a failover can show that a port follows the primary
         "ports": [port, patroni().port("restapi", 8008)],
         "client_port": port,
-        "releases": releases(local),
+        "releases": {"PostgreSQL": postgres_version} | ({"Patroni": member["version"]} if member else {}),
         "eligible": not why,
         "delay_s": apply_delay_s(dynamic, local),
         "ineligible_setting": ineligible_setting,
@@ -236,7 +228,7 @@ def answer() -> dict[str, Any]:
         "coordinators": store_hosts(local),
         "no_deadlines": "this is a standby cluster, which has no primary" if is_standby else "",
         "no_clients": no_clients,
-        "notes": [f"Patroni will never promote {local.get('name')}: {why}"] if why else [],
+        "notes": [f"Patroni will never promote {name}: {why}"] if why else [],
     }
 
 

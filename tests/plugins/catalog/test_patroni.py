@@ -12,6 +12,9 @@ from unittest.mock import Mock
 import pytest
 
 from onethrone.harness import UsageError
+from onethrone.harness.plan.options import NemesisPlan
+from onethrone.harness.plan.schema import HostsPlan, Plan, system_of
+from onethrone.harness.runs.dry_run import dry_run
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.interface import Ensemble, Node, Profile
 from onethrone.harness.systems.reports import OpReport, PromotionRefused, ReportedError
@@ -221,3 +224,68 @@ def test_a_write_cannot_wait_for_more_replicas_than_exist() -> None:
     settings = registry.load("patroni").Settings(synchronous_mode="strict")
     with pytest.raises(UsageError, match="wait for 2 servers, but the cluster has only 1"):
         registry.create("patroni", settings, Ensemble({"n1": Node("n1", 1)}))
+
+
+@pytest.mark.parametrize(("leads", "outcome"), [(True, "accepted: done"), (False, "this server is not the primary")])
+def test_a_switchover_takes_the_members_name_from_patroni(
+    leads: bool, outcome: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    switchover, bodies = client_script(monkeypatch)["switchover"], []
+    members = [{"name": "pg1", "role": "replica"}, {"name": "pg2", "role": "leader"}]
+    answers = {"/cluster": (200, json.dumps({"members": members})), "/leader": (200 if leads else 503, "{}")}
+
+    def rest_api(path: str, body: object = None) -> tuple[int, str]:
+        bodies.extend([body] if body else [])
+        return answers.get(path, (200, "done"))
+
+    monkeypatch.setitem(switchover.__globals__, "rest_api", rest_api)
+    monkeypatch.setitem(switchover.__globals__, "patroni", lambda: Mock(values={"postgresql.name": "pg2"}))
+    switchover()
+    assert capsys.readouterr().out.strip() == outcome
+    assert bodies == ([{"leader": "pg2", "candidate": "pg1"}] if leads else [])
+
+
+def poll_of(monkeypatch: pytest.MonkeyPatch, status: Mock) -> Any:
+    """The poll of a running server, whose data directory says that it is the primary on timeline 7."""
+    monkeypatch.setitem(sys.modules, "client", Mock(status=status))
+    poll = runpy.run_path(str(ROOT / "plugins/catalog/patroni/patroni_status.py"))["Poll"]()
+    for name, value in {"is_up": True, "timeline_on_disk": 7, "upstream": "10.0.0.1"}.items():
+        monkeypatch.setitem(poll.answer.__globals__, name, Mock(return_value=value))
+    return poll
+
+
+@pytest.mark.parametrize(
+    ("status", "answer"),
+    [
+        ({"role": "primary", "timeline": 3, "xlog": {}}, "primary on timeline 3"),
+        ({"role": "master", "timeline": 3, "xlog": {}}, "primary on timeline 3"),
+        ({"role": "primary", "timeline": 3, "xlog": {}, "pause": True}, "primary on timeline 3"),
+        ({"role": "replica", "timeline": 3, "xlog": {}}, "streaming from 10.0.0.1"),
+        ({"role": "standby_leader", "timeline": 3, "xlog": {}}, "streaming from 10.0.0.1"),
+        ({"role": "demoted", "state": "stopping"}, "primary on timeline 7"),
+        ({}, "primary on timeline 7"),
+    ],
+)
+def test_patroni_tells_the_role_only_if_it_has_asked_postgresql(
+    status: dict[str, Any], answer: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert poll_of(monkeypatch, Mock(return_value=status)).answer() == answer
+
+
+def test_a_frozen_patroni_delays_only_one_poll(monkeypatch: pytest.MonkeyPatch) -> None:
+    status = Mock(return_value={})
+    poll = poll_of(monkeypatch, status)
+    assert {poll.answer() for _ in range(3)} == {"primary on timeline 7"}
+    assert status.call_count == 1
+
+
+@pytest.mark.containers
+def test_a_dry_run_before_a_first_boot_accepts_what_that_boot_may_find(example: Path, tmp_path: Path) -> None:
+    schedule = tmp_path / "schedule.toml"
+    schedule.write_text("""fault = [
+        { type = "step-down", targets = "leader" },
+        { type = "load", targets = "leader", for = "5s", writers = 1 },
+    ]""")
+    plan = Plan(system=str(example), hosts=HostsPlan(make="lab:2"), nemesis=NemesisPlan(schedule=str(schedule)))
+    assert system_of(plan).profile().provisional
+    assert [fault.type for fault in dry_run(plan).schedule.faults] == ["step-down", "load"]

@@ -23,6 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.pypi, pytest.mark.timeout(1500)]
 SECRET = "Zq8vX2mK7pLw4"
 KILL_PRIMARY = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
 ISOLATE_PRIMARY = KILL_PRIMARY.replace("kill", "partition")
+SWITCH_OVER = '[[fault]]\ntype = "step-down"\ntargets = "leader"\n'
 FREEZE_PATRONI = '[[fault]]\ntype = "pause"\ntargets = "leader"\nprocess = "patroni"\nfor = "45s"\n'
 
 
@@ -97,6 +98,18 @@ def test_spilo_with_zookeeper_on_other_ports_guarantees_no_loss_in_strict_mode()
     assert largest(passed_run(ISOLATE_PRIMARY), "lost-write", "lost") == 0
     assert (members(), run_op()["replication"]["deciders"]) == (["one", "three", "two"], ["keeper"])
     assert "durability" not in run_op()["unjudged"]
+
+
+@pytest.mark.compose
+def test_spilo_switches_over_to_a_replica_with_a_separate_wal_folder() -> None:
+    basebackup = {"checkpoint": "fast", "waldir": "/home/postgres/pgdata/wal"}
+    own = {"bootstrap": {"dcs": patroni.TIMEOUTS}, "postgresql": {"basebackup": basebackup}}
+    variables = {"ETCD3_HOSTS": "'dcs1:2379'", "SPILO_CONFIGURATION": json.dumps(own)}
+    server = {"image": str(patroni.spilo().archive()), "environment": variables}
+    write(patroni.etcd_services(str(patroni.image().archive()), 1) | {"one": server, "two": server})
+    passed_run(SWITCH_OVER)
+    leaders = {op.process for op in read(latest_run(RESULTS)) if op.f == "state" and op.value.role == "LEADING"}
+    assert leaders == {"one", "two"}
 
 
 @pytest.mark.compose
