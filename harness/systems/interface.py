@@ -426,7 +426,7 @@ class Profile:
             run is then inconclusive, unless the user chooses another workload or none.
         client_port: The port for client endpoints. Default: the first TCP port in `ports` that peers do not use.
         url: The connection string that an application gets in ONETHRONE_URL. `{servers}` stands for the `HOST:PORT`
-            of all members, separated by commas.
+            of all members, separated by commas. With `{server}`, the whole URL is repeated for each member.
         complete_reports: Whether servers report every state change. Logs and polls can miss changes, so a missing
             report proves nothing there.
         binding_reports: Whether every reported vote and `accepted_epoch` has already been persisted or sent. If a

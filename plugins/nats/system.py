@@ -56,7 +56,7 @@ from onethrone.plugins.nats import session as nats_session
 from onethrone.plugins.nats.client import NatsClients
 from onethrone.plugins.nats.log import LOG, META, NatsLog, node_id
 from onethrone.plugins.nats.log_format import NatsFormat
-from onethrone.plugins.nats.session import SYSTEM_USER, NatsSession
+from onethrone.plugins.nats.session import SYSTEM_USER, USER, NatsSession
 from onethrone.plugins.nats.settings import DATA, NatsSettings, nats_conf
 from onethrone.plugins.nats.status import RunningSettings
 from onethrone.plugins.pypi import pypi
@@ -134,6 +134,8 @@ class Nats:
             guarantees.append(
                 GuaranteeSpec("evidence", "reported", why="before NATS 2.10, a vote response carries the previous term")
             )
+        # Servers that are attached, or come from a Compose file, do not have our user.
+        has_our_user = self._has_remote_clients and not self._members
         return Profile(
             "nats",
             guarantees,
@@ -158,6 +160,7 @@ class Nats:
                 **extra_options.recorded(settings),
             },
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
+            url=f"nats://{USER}:{USER}@{{server}}" if has_our_user else "",
             title=f"NATS {settings.version}",
             reports_from="the NATS debug log, whose messages may differ in this release",
         )

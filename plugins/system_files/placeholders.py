@@ -207,7 +207,7 @@ def misspelled(document: Document, settings: Collection[str]) -> Iterator[Proble
             known.extend(OF_STORE)
         known += ["client_port", "listen_address"]  # not in BUILT_IN, because some files have settings of these names
         if path == ("url",):
-            known.append("servers")
+            known += ["servers", "server"]
         if path == ("clients", "append"):
             known.append("key")
         for name in dict.fromkeys(match[1] for match in _PLACEHOLDER.finditer(text) if match[1] not in known):

@@ -398,7 +398,8 @@ class SystemFile(msgspec.Struct, frozen=True):
     ports: tuple[Port, ...] = ()
     """The TCP ports that the servers use to talk to each other."""
     url: str = ""
-    """The connection string that an application gets in `ONETHRONE_URL`. `{servers}` lists each `HOST:PORT`."""
+    """The connection string that an application gets in `ONETHRONE_URL`. `{servers}` lists each `HOST:PORT`.
+    With `{server}`, there is one URL for each server, and commas separate them. A password in it is masked."""
     detect_s: Annotated[float, Meta(gt=0, le=86_400)] = 5.0
     """How many seconds the servers need to detect that their leader has failed."""
     detection_s: Annotated[float, Meta(gt=0, le=86_400)] | None = None

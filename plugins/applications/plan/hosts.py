@@ -27,7 +27,7 @@ from onethrone.plugins.applications.plan import project
 from onethrone.plugins.applications.plan.schema import CLIENT_HOST, VARIABLE, ApplicationPlan, applications_of
 from onethrone.plugins.applications.spec_part import as_application
 from onethrone.plugins.system_files import commands_on_host
-from onethrone.plugins.system_files.placeholders import fill
+from onethrone.plugins.system_files.urls import connection_string
 from onethrone.systems import Ensemble, Profile, Program, ServerSpec, Startup, System
 
 USER = "nobody"
@@ -126,7 +126,7 @@ def cluster_variables(system: System, ensemble: Ensemble, pods: Mapping[str, str
         "ONETHRONE_SERVERS": servers,
         "ONETHRONE_COORDINATORS": coordinators,
         "ONETHRONE_PROXY": f"{proxy}:{proxy_ports[0]}" if proxy_ports else "",
-        "ONETHRONE_URL": fill(profile.url, {"servers": servers}),
+        "ONETHRONE_URL": connection_string(profile.url, servers),
     }
 
 

@@ -56,6 +56,7 @@ _QUEUES = """
      || Q <- lists:sublist(rabbit_amqqueue:list_by_type(rabbit_quorum_queue), 200)]"""
 _SETTINGS = """
     #{net_ticktime_s => net_kernel:get_net_ticktime(), detector_ms => application:get_env(aten, poll_interval, 5000),
+      own_login => false,
       peer_discovery => nodes() =/= [] orelse element(1, application:get_env(rabbit, cluster_nodes, {[]})) =/= []}"""
 _MAY_LOG_IN = """Env(tcp_listeners) =/= [] andalso
     element(1, rabbit_access_control:check_user_pass_login(Env(default_user), Env(default_pass))) =:= ok"""

@@ -5,6 +5,7 @@ Each value is a secret in the cubbyhole of its token, which needs no mount.
 python3 client.py serve           answer "write 7", "read 7" and "read_all", line by line
 python3 client.py init ADDRESS    initialize this server, and print its key, its root token and its URL
 python3 client.py join COUNT      join the first server, and wait until the cluster has that many voters
+python3 client.py create_token ADDRESS    create the token for applications, unless they connect to 127.0.0.1
 python3 client.py ready, check, unseal, step_down, settings
 """
 
@@ -24,6 +25,8 @@ from onethrone import on_host
 ERRORS = (OSError, ValueError, http.client.HTTPException)
 BAD_INPUT = 254
 """The exit code with which `init` rejects the settings."""
+APPLICATION_TOKEN = "onethrone-application"
+"""The token in the system file's `url`. The root token is random, so it is not known when a run is planned."""
 UNSEAL_S = 20.0
 """How long a server may take to unseal before it gets its key again."""
 
@@ -154,6 +157,17 @@ def join(count: str) -> None:
         sys.exit("this server is not a voter yet")
 
 
+def create_token(listen_address: str) -> None:
+    """Creates APPLICATION_TOKEN unless it exists. Anybody could guess it, so a run without remote clients has none."""
+    if listen_address == "127.0.0.1":
+        return
+    try:
+        request("POST", "auth/token/create", {"id": APPLICATION_TOKEN, "policies": ["root"]})
+    except http.client.HTTPException as error:
+        if "duplicate ID" not in str(error):
+            raise
+
+
 def step_down() -> None:
     """Asks this server to step down, if it is the active one."""
     if request("GET", "sys/leader").get("is_self"):  # a standby would forward the request
@@ -170,7 +184,7 @@ def settings() -> None:
     peer_ports = re.findall(r'cluster_addr(?:ess)?"?\s*[:=]\s*"[^"]*:(\d+)"', config)
     peer_ports += re.findall(r":(\d+)$", process.env.get("VAULT_CLUSTER_ADDR", ""))
     answer = {
-        "settings": {"raft_multiplier": int(multiplier[1]) if multiplier else 5},
+        "settings": {"raft_multiplier": int(multiplier[1]) if multiplier else 5, "own_login": False},
         "ports": [port, int([port + 1, *peer_ports][-1])],
         "client_port": port,
         "releases": {"Vault": status.get("version", "")},

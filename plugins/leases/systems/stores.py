@@ -47,6 +47,7 @@ from onethrone.plugins.system_files.commands_on_host import WORKING_DIRECTORY
 from onethrone.plugins.system_files.placeholders import fill
 from onethrone.plugins.system_files.system import TomlSystem
 from onethrone.plugins.system_files.tables import AsStoreTable
+from onethrone.plugins.system_files.urls import connection_string
 from onethrone.systems import Ensemble, Node, Profile, ServerPort, System, SystemSettings
 
 NONE = "none"
@@ -136,7 +137,7 @@ class Store:
         """Returns a candidate's environment variables: where to connect, and any that the service's clients expect."""
         environment = {"ONETHRONE_STORE": ",".join(map(str, self._servers(index)))}
         if self.profile and (url := self.profile.url):
-            environment["ONETHRONE_URL"] = fill(url, {"servers": environment["ONETHRONE_STORE"]})
+            environment["ONETHRONE_URL"] = connection_string(url, environment["ONETHRONE_STORE"])
         if coordinators := self._coordinators():
             environment["ONETHRONE_COORDINATORS"] = ",".join(map(str, coordinators))
         if proxy := self.proxy():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from urllib.parse import urlsplit
 
 import msgspec
 import pytest
@@ -13,6 +14,7 @@ from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, roles_of
 from onethrone.harness.runs.cluster import spec_with_services
 from onethrone.harness.runs.platform import check_possible
 from onethrone.harness.runs.scheduling.run_schedule import generate, run_op_value
+from onethrone.harness.systems import registry
 from onethrone.harness.util import masking
 from onethrone.nemesis.faults import FaultSpec, resolve
 from onethrone.plugins.applications.plan.schema import ApplicationPlan
@@ -42,6 +44,40 @@ def environment(plan: Plan) -> dict[str, str]:
 )
 def test_variables_say_where_the_cluster_is(system: str, variable: str, value: str) -> None:
     assert environment(plan_for(system))[f"ONETHRONE_{variable}"] == value
+
+
+LOGINS = {
+    "nats": ("onethrone", "onethrone", 4222),
+    "patroni": ("postgres", None, 5432),
+    "rabbitmq": ("guest", "guest", 5672),
+    "vault": ("token", "onethrone-application", 8200),
+}
+WITHOUT_LOGIN = (
+    *("consul", "etcd", "kafka", "kraft", "mongodb", "nomad", "onethrone", "ovsdb", "pysyncobj", "redis-cluster"),
+    *("redis-sentinel", "zookeeper"),
+)
+
+
+@pytest.mark.parametrize("system", registry.names())
+def test_a_client_program_gets_the_login_and_reports_do_not(system: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(masking, "_masks", [masking.Mask(())])
+    url = environment(plan_for(system))["ONETHRONE_URL"]
+    if system in WITHOUT_LOGIN:
+        assert "@" not in url
+        return
+    user, password, port = LOGINS[system]  # a new system belongs in one of the two lists
+    first = urlsplit(url.partition(",")[0])
+    assert (first.username, first.password, first.hostname, first.port) == (user, password, "n1", port)
+    if password:
+        assert url.count(f":{password}@") == 3
+        assert password not in masking.masked(f"cannot connect to {url}")
+    assert masking.masked(f"onethrone run as {user}") == f"onethrone run as {user}"
+
+
+@pytest.mark.parametrize("system", ["rabbitmq", "vault"])
+def test_servers_that_somebody_else_configured_do_not_have_our_login(system: str) -> None:
+    settings = registry.load(system).Settings(own_login=False)
+    assert environment(plan_for(system).replace(system_settings=settings))["ONETHRONE_URL"] == ""
 
 
 def test_env_takes_our_variables_and_masks_those_of_the_user(monkeypatch: pytest.MonkeyPatch) -> None:
