@@ -20,11 +20,12 @@ import pytest
 from onethrone.harness.systems import programs
 from onethrone.harness.systems.interface import Program
 from onethrone.harness.systems.packages.program_cache import HostPlatform
+from onethrone.harness.util.filesystem.user_dirs import PROGRAM_LINKS
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.catalog, pytest.mark.pypi, pytest.mark.timeout(900)]
 
-RELEASES = ("10.6", "11.4", "12.9", "13.8", "14.5", "15.4", "16.4", "17.10", "18.6")
+RELEASES = ("10.6", "11.5", "12.3", "13.23", "14.23", "15.18", "16.14", "17.10", "18.6")
 HERE = HostPlatform(platform.machine(), "{}.{}".format(*sys.version_info), platform.libc_ver()[1])
 NOT_ROOT = "unshare --map-user=1000 --map-group=1000"
 
@@ -40,7 +41,9 @@ def postgres(folder: Path, programs: Path, port: int, create: str) -> Iterator[s
     (folder / "wal").mkdir(parents=True)
     options = f"-p {port} -h 127.0.0.1 -k '' -c cluster_name=idle -c fsync=off"
     start = f"{create} -D db --waldir=$PWD/wal/pg && exec postgres -D db {options}"
-    script = f"mount -t tmpfs wal wal && exec {NOT_ROOT} sh -c {shlex.quote(start)}"
+    # The package has this path built in.
+    install = f"mount -t tmpfs run /run && mkdir {PROGRAM_LINKS} && ln -s {programs} {PROGRAM_LINKS}/"
+    script = f"{install} && mount -t tmpfs wal wal && exec {NOT_ROOT} sh -c {shlex.quote(start)}"
     environment = {"PATH": f"{programs}/bin:{os.environ['PATH']}", "PGUSER": "postgres"}
     argv = ["unshare", "--map-root-user", "--mount", "sh", "-c", script]
     with subprocess.Popen(argv, cwd=folder, env=environment) as server:
