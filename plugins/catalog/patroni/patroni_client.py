@@ -220,7 +220,7 @@ def rest_api(path: str, body: dict[str, str] | None = None, timeout_s: float = R
     login = ":".join(str(values.get(f"restapi.authentication.{key}")) for key in ("username", "password"))
     headers = {"Authorization": f"Basic {b64encode(login.encode()).decode()}"}
     with contextlib.closing(connection):
-        connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, headers)
         response = connection.getresponse()
         return response.status, response.read().decode()
 
