@@ -1,13 +1,15 @@
 """Looks up and pulls images from a registry, using the user's login.
 
-skopeo finds the logins of `docker login` and `podman login` by itself, with one exception: Docker's `credsStore`.  So
-we ask Docker's credential helpers, and hand their answer to skopeo in a file without a name.
+skopeo finds the logins of `docker login` and `podman login` by itself, except for those in DOCKER_AUTH_CONFIG and in
+Docker's `credsStore`.  So we look there, in that order as Docker does, and hand the login to skopeo in a file without a
+name.
 """
 
 from __future__ import annotations
 
 import base64
 import contextlib
+import functools
 import hashlib
 import json
 import os
@@ -19,8 +21,10 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.packages.program_cache import Contents, UnavailableProgram
 from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.terminal import progress
 from onethrone.plugins.images import unpacking
 from onethrone.plugins.images.reference import DOCKER_HUB, Reference
 from onethrone.plugins.images.workspace import ToolFailed, Workspace
@@ -28,9 +32,19 @@ from onethrone.plugins.images.workspace import ToolFailed, Workspace
 HELPER_DEADLINE_S = 60
 
 
-class _DockerConfig(msgspec.Struct, rename="camel"):
-    """The credential helpers in Docker's config.json."""
+class _Auth(msgspec.Struct):
+    """One registry's entry under `auths`. It has either `auth`, which is USER:PASSWORD in Base64, or those two."""
 
+    auth: str = ""
+    username: str = ""
+    password: str = ""
+    identitytoken: str = ""
+
+
+class _DockerConfig(msgspec.Struct, rename="camel"):
+    """The logins and credential helpers in Docker's config.json, or in DOCKER_AUTH_CONFIG."""
+
+    auths: dict[str, _Auth] = {}
     creds_store: str = ""
     cred_helpers: dict[str, str] = {}
 
@@ -65,7 +79,7 @@ def _source(space: Workspace, reference: Reference, machine: str) -> Iterator[un
     """Yields the image as a source for skopeo, with the user's login. Turns ToolFailed into UnavailableProgram."""
     options = ["tls-verify=false"] if reference.is_on_loopback else []
     with tempfile.TemporaryFile("w", dir=space.folder) as file:
-        if login := _login_from_helper(reference.registry):
+        if login := _login(reference.registry):
             json.dump({"auths": {reference.registry: login}}, file)
             file.flush()
             options.append(f"authfile=/proc/self/fd/{file.fileno()}")
@@ -87,10 +101,39 @@ def _environment(space: Workspace) -> dict[str, str]:
     return {"XDG_RUNTIME_DIR": next(own, str(space.folder))}
 
 
-def _login_from_helper(registry: str) -> dict[str, str]:
-    """Returns the registry's login from Docker's credential helper as an auth file entry, or {} if there is none."""
+def _login(registry: str) -> dict[str, str]:
+    """Returns the registry's login as an auth file entry, or {} if skopeo has to look for one itself."""
+    given = _parse_variable(os.environ.get("DOCKER_AUTH_CONFIG", "").strip() or "{}")
+    names = (DOCKER_HUB, "index.docker.io", "registry-1.docker.io") if registry == DOCKER_HUB else (registry,)
+    for server, entry in given.auths.items():
+        host = server.rpartition("://")[2].partition("/")[0]
+        if host in names and (entry.auth or entry.username):
+            return {
+                "auth": entry.auth or _encoded(entry.username, entry.password),
+                "identitytoken": entry.identitytoken,
+            }
     folder = os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker")
-    docker = files.read_record(Path(folder, "config.json"), _DockerConfig) or _DockerConfig()
+    in_file = files.read_record(Path(folder, "config.json"), _DockerConfig) or _DockerConfig()
+    return _login_from_helper(given, registry) or _login_from_helper(in_file, registry)
+
+
+@functools.lru_cache(maxsize=1)  # so that the warning is printed once
+def _parse_variable(text: str) -> _DockerConfig:
+    """Parses the value of DOCKER_AUTH_CONFIG. As in Docker, an invalid value only causes a warning."""
+    try:
+        return msgspec.json.decode(os.fsencode(text), type=_DockerConfig)
+    except JSON_ERRORS:
+        progress.current().announce("DOCKER_AUTH_CONFIG is ignored, because it is not JSON like Docker's config.json")
+        return _DockerConfig()
+
+
+def _encoded(username: str, password: str) -> str:
+    """Returns the `auth` value of an auth file entry."""
+    return base64.b64encode(f"{username}:{password}".encode()).decode()
+
+
+def _login_from_helper(docker: _DockerConfig, registry: str) -> dict[str, str]:
+    """Returns the registry's login from Docker's credential helper as an auth file entry, or {} if there is none."""
     server = "https://index.docker.io/v1/" if registry == DOCKER_HUB else registry
     if not (helper := docker.cred_helpers.get(server, docker.creds_store)):
         return {}
@@ -103,8 +146,8 @@ def _login_from_helper(registry: str) -> dict[str, str]:
     except OSError, subprocess.SubprocessError, ValueError, msgspec.DecodeError:
         return {}
     if login.username == "<token>":
-        return {"auth": base64.b64encode(b"<token>:").decode(), "identitytoken": login.secret}
-    return {"auth": base64.b64encode(f"{login.username}:{login.secret}".encode()).decode()} if login.secret else {}
+        return {"auth": _encoded(login.username, ""), "identitytoken": login.secret}
+    return {"auth": _encoded(login.username, login.secret)} if login.secret else {}
 
 
 def _pull_error(display_name: str, reference: Reference, machine: str, reason: str) -> UnavailableProgram:

@@ -10,8 +10,8 @@ The first of these that applies is the image's source:
 3.  The registry.
 
 A name can move, so each call asks the source which image has it now.  Only an image that is new to the cache is copied.
-If a registry gives no answer, the tag keeps the digest that it last had.  If a store gives none, the next source may
-have an older image with that name, so we tell the user.
+If a registry gives no answer, the tag keeps the digest that it last had.  If a store gives none, or has only a part of
+the image, the next source may have an older image with that name, so we tell the user.
 """
 
 from __future__ import annotations
@@ -49,6 +49,10 @@ _announced: set[str] = set()
 Fetched = contextlib.AbstractContextManager[ProgramTree]
 
 
+class _IncompleteCopy(UnavailableProgram):
+    """A store lists an image, but cannot export all of it. Docker's containerd store may lack some layers."""
+
+
 def problems(image: str) -> Iterator[str]:
     """Yields a message if `image` is neither a valid image name nor an absolute path."""
     if "\0" in image or not (image.startswith("/") or reference.parse(image)):
@@ -83,9 +87,13 @@ def _by_name(image: str, name: Reference, machine: str, pin: str, build: str) ->
             except UnavailableProgram as error:
                 skipped.append(error)
                 continue
-            if image_id:
+            if not image_id:
+                continue
+            try:
                 tree = stack.enter_context(_from_store(origin, image, image_id, machine))
                 break
+            except _IncompleteCopy as error:
+                skipped.append(error)
         else:
             origin = name.registry
             try:
@@ -146,7 +154,19 @@ def _from_archive(path: Path, machine: str) -> Fetched:
         )
     status = path.stat()
     request = [str(path), f"{status.st_ino} {status.st_size} {status.st_ctime_ns}", machine]
-    return _cached(str(path), "", request, lambda space, tree: unpacking.from_archive(space, path, machine, tree))
+
+    def fill(space: Workspace, tree: Path) -> Contents:
+        try:
+            return unpacking.from_archive(space, path, machine, tree)
+        except ToolFailed as error:
+            if "no image found" in str(error):
+                raise unpacking.wrong_platform(str(path), machine) from None
+            raise UnavailableProgram(
+                f"{path} is not an archive that contains exactly one image: {unpacking.reason(error)}",
+                remedy="To create one, run: docker save --output FILE IMAGE",
+            ) from None
+
+    return _cached(str(path), "", request, fill)
 
 
 def _engines(name: Reference) -> list[str]:
@@ -231,9 +251,12 @@ def _from_store(engine: str, image: str, image_id: str, machine: str) -> Fetched
         command = [engine, "image", "save", "--output", "saved", f"sha256:{image_id}"]
         try:
             space.run(*command, environment={"TMPDIR": str(space.folder)})
+            return unpacking.from_archive(space, space.folder / "saved", machine, tree)
         except ToolFailed as error:
-            raise UnavailableProgram(f"{engine} cannot save the image {image}: {unpacking.reason(error)}") from None
-        return unpacking.from_archive(space, space.folder / "saved", machine, tree)
+            raise _IncompleteCopy(
+                f"{engine} could not export a complete copy of the image {image}: {unpacking.reason(error)}",
+                remedy=f"Remove the image from {engine}, and pull or build it again.",
+            ) from None
 
     return _cached(image, f" from {engine}", [engine, image_id], fill)
 

@@ -11,10 +11,12 @@ Why a hostile image harms nothing:
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import os
 import re
 import shutil
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -35,6 +37,9 @@ _POLICIES = ("~/.config/containers/policy.json", "/etc/containers/policy.json")
 _COMPRESSORS = {b"\x1f\x8b": "gzip", b"BZh": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
 _MORE_IDS = "The UID or GID of that file is outside your range in /etc/subuid or /etc/subgid. Increase the range."
 _LAYOUT = "layout:image"
+RETRY_AFTER_S = (1.0, 4.0)
+"""The pauses before a registry is asked again. skopeo 1.9 has `--retry-times`, but does not apply it to status 503."""
+_PASSING_ERROR = re.compile(r"\b(408|50[0234]) \(?[A-Z]|connection reset|\bEOF\b|(i/o|handshake) timeout")
 
 
 class ImageSource(NamedTuple):
@@ -78,20 +83,25 @@ def list_tags(space: Workspace, source: ImageSource, machine: str, at_most_s: fl
 
 
 def _skopeo(space: Workspace, source: ImageSource, machine: str, arguments: Sequence[str], at_most_s: float) -> bytes:
-    """Runs skopeo in the workspace for the hosts' platform, and returns its output. Raises ToolFailed."""
+    """Runs skopeo in the workspace for the hosts' platform, and returns its output. Raises ToolFailed.
+
+    After a passing error of a registry, it tries again, as long as `at_most_s` allows.
+    """
     has_policy = any(os.path.exists(os.path.expanduser(path)) for path in _POLICIES)
     policy_options = [] if has_policy else ["--insecure-policy"]  # as in Docker, no signature is needed
-    return space.run(
-        *tools.command("skopeo"),
-        *policy_options,
-        "--tmpdir=.",
-        "--override-os=linux",
-        f"--override-arch={architecture_of(machine)}",
-        *arguments,
-        environment=source.environment,
-        descriptors=source.descriptors,
-        at_most_s=at_most_s,
-    )
+    command = [*tools.command("skopeo"), *policy_options, "--tmpdir=.", "--override-os=linux"]
+    command += [f"--override-arch={architecture_of(machine)}", *arguments]
+    run = functools.partial(space.run, *command, environment=source.environment, descriptors=source.descriptors)
+    until = time.monotonic() + at_most_s
+    for pause_s in RETRY_AFTER_S if source.name.startswith("docker://") else ():
+        try:
+            return run(at_most_s=at_most_s)
+        except ToolFailed as error:
+            at_most_s = round(until - time.monotonic() - pause_s)
+            if at_most_s <= 0 or not _PASSING_ERROR.search(reason(error)):
+                raise
+        time.sleep(pause_s)
+    return run(at_most_s=at_most_s)
 
 
 def require_root(space: Workspace) -> None:
@@ -117,7 +127,7 @@ def unpack(space: Workspace, source: ImageSource, machine: str, tree: Path) -> C
     text = inspect(space, source, machine, "--config")  # from the source, since a copy loses the health check
     sha256 = hashlib.sha256(text).hexdigest()
     image = _checked(space, text, sha256, machine)
-    options = ["--quiet", "--remove-signatures", "--retry-times=2", *(f"--src-{option}" for option in source.options)]
+    options = ["--quiet", "--remove-signatures", *(f"--src-{option}" for option in source.options)]
     options += ["--dest-compress-format=gzip", "--dest-compress-level=1"]  # umoci 0.4 cannot read zstd
     _skopeo(space, source, machine, ["copy", *options, source.name, f"oci:{_LAYOUT}"], 2 * DEADLINE_S)
     if _layers(inspect(space, ImageSource(f"oci:{_LAYOUT}"), machine, "--config")) != _layers(text):
@@ -172,29 +182,24 @@ def wrong_platform(display_name: str, machine: str, detail: str = "") -> Unavail
 
 
 def from_archive(space: Workspace, archive: Path, machine: str, tree: Path) -> Contents:
-    """Unpacks an archive from `docker save` or `podman save`, which may be compressed, into the new folder `tree`."""
+    """Unpacks an archive from `docker save` or `podman save`, which may be compressed, into the new folder `tree`.
+
+    Raises UnavailableProgram, OSError, and ToolFailed if the archive does not hold one whole image.
+    """
     with files.open_file(archive) as file:
         head = file.read(8)
-    try:
-        if program := next((name for magic, name in _COMPRESSORS.items() if head.startswith(magic)), ""):
-            space.run("sh", "-c", f'exec {program} -d <"$0" >archive', str(archive))  # skopeo 1.9 fails at this
-        else:
-            (space.folder / "archive").symlink_to(archive)  # skopeo would end a path at its first colon
-        names = space.run("tar", "--list", "--file=archive").split(b"\n")
-        if {b"manifest.json", b"./manifest.json"} & set(names):
-            return unpack(space, ImageSource("docker-archive:archive"), machine, tree)
-        # skopeo's own transport for these archives follows their links, and writes wherever they lead.
-        (space.folder / "oci").mkdir()
-        space.run("tar", "--extract", "--file=archive", "--directory=oci", "--no-same-owner", "--no-same-permissions")
-        space.run("find", "oci", "!", "-type", "f,d", "-delete")
-        return unpack(space, ImageSource("oci:oci"), machine, tree)
-    except ToolFailed as error:
-        if "no image found" in str(error):
-            raise wrong_platform(space.display_name, machine) from None
-        raise UnavailableProgram(
-            f"{space.display_name} is not an archive that contains exactly one image: {reason(error)}",
-            remedy="To create one, run: docker save --output FILE IMAGE",
-        ) from None
+    if program := next((name for magic, name in _COMPRESSORS.items() if head.startswith(magic)), ""):
+        space.run("sh", "-c", f'exec {program} -d <"$0" >archive', str(archive))  # skopeo 1.9 fails at this
+    else:
+        (space.folder / "archive").symlink_to(archive)  # skopeo would end a path at its first colon
+    names = space.run("tar", "--list", "--file=archive").split(b"\n")
+    if {b"manifest.json", b"./manifest.json"} & set(names):
+        return unpack(space, ImageSource("docker-archive:archive"), machine, tree)
+    # skopeo's own transport for these archives follows their links, and writes wherever they lead.
+    (space.folder / "oci").mkdir()
+    space.run("tar", "--extract", "--file=archive", "--directory=oci", "--no-same-owner", "--no-same-permissions")
+    space.run("find", "oci", "!", "-type", "f,d", "-delete")
+    return unpack(space, ImageSource("oci:oci"), machine, tree)
 
 
 def reason(error: Exception | str) -> str:

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import collections
+import contextlib
 import dataclasses
 import gzip
+import http.client
+import http.server
 import json
 import os
 import platform
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+import tarfile
+import threading
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -17,7 +23,8 @@ import pytest
 
 from onethrone.harness.systems.packages.program_cache import ProgramTree, UnavailableProgram
 from onethrone.harness.util.filesystem import user_dirs
-from onethrone.plugins.images import config, sources, workspace
+from onethrone.harness.util.terminal.progress import Progress
+from onethrone.plugins.images import config, sources, unpacking, workspace
 from tests.support import images
 from tests.support.images import PASSWORD, USER, Image, Registry
 from tests.support.sandbox import NEEDS_ROOT
@@ -33,8 +40,9 @@ FOREIGN = dataclasses.replace(NEW, architecture="s390x")
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for variable in ("HOME", "XDG_CACHE_HOME", "XDG_RUNTIME_DIR"):
         monkeypatch.setenv(variable, str(tmp_path))
-    for variable in ("DOCKER_CONFIG", "REGISTRY_AUTH_FILE", "XDG_CONFIG_HOME"):
+    for variable in ("DOCKER_CONFIG", "DOCKER_AUTH_CONFIG", "REGISTRY_AUTH_FILE", "XDG_CONFIG_HOME"):
         monkeypatch.delenv(variable, raising=False)
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none")
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
 
 
@@ -177,3 +185,94 @@ def test_a_pull_has_a_deadline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     write(tmp_path / "bin/skopeo", "#!/bin/sh\nexec sleep 600\n")
     monkeypatch.setattr(workspace, "DEADLINE_S", 0.3)
     assert "unpacked within 0.3 s" in refusal(OLD.archive(tmp_path / "a"))
+
+
+def test_the_login_in_docker_auth_config_comes_first_and_is_not_saved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(tmp_path / "bin/skopeo", f'#!/bin/sh\necho "$@" >>{tmp_path}/calls\nexec {shutil.which("skopeo")} "$@"\n')
+    with images.registry(login=True) as registry:
+        name, in_parts = registry.push(OLD), {"username": USER, "password": PASSWORD}
+        write(tmp_path / ".docker/config.json", registry.auth_file("wrong"))
+        for text in (registry.auth_file(), json.dumps({"auths": {f"https://{registry.address}/v1/": in_parts}})):
+            monkeypatch.setenv("DOCKER_AUTH_CONFIG", text)
+            assert build_of(name) == "old"
+            shutil.rmtree(user_dirs.programs().parent / "tags")  # or the last digest would hide a refused login
+        encoded = json.loads(registry.auth_file())["auths"][registry.address]["auth"]
+        saved = b"".join(path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
+        assert not [secret for secret in (encoded, PASSWORD) if secret.encode() in saved]
+
+        monkeypatch.setenv("DOCKER_AUTH_CONFIG", json.dumps({"auths": {"127.0.0.1:1": in_parts}}))
+        assert "requires a valid login" in refusal(name)
+
+
+def test_an_invalid_docker_auth_config_is_named_and_ignored(
+    served: Registry, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("DOCKER_AUTH_CONFIG", served.auth_file().replace('"', "'"))
+    with Progress().as_current():
+        assert build_of(served.push(OLD)) == "old"
+    assert "DOCKER_AUTH_CONFIG is ignored" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("save", ["cp {archive} saved", "echo content digest not found >&2; exit 1"])
+def test_the_registry_replaces_an_incomplete_copy_in_docker(
+    served: Registry, tmp_path: Path, save: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    archive = tmp_path / "partial"
+    with tarfile.open(OLD.archive(tmp_path / "whole")) as whole, tarfile.open(archive, "w") as partial:
+        (layer,) = json.load(whole.extractfile("manifest.json"))[0]["Layers"]
+        for entry in whole:
+            if entry.name != layer:
+                partial.addfile(entry, whole.extractfile(entry))
+    script = f"case $2 in inspect) echo {OLD.id} {images.ARCHITECTURE} ;; save) {save.format(archive=archive)} ;; esac"
+    write(tmp_path / "bin/docker", f"#!/bin/sh\n{script}\n")
+    with Progress().as_current():
+        assert build_of(served.push(OLD, tmp_path.name.lower())) == "old"
+    assert "because docker could not export a complete copy" in capsys.readouterr().err
+    assert "docker could not export a complete copy" in refusal(f"{served.address}/only-local")
+
+
+@contextlib.contextmanager
+def failing_proxy(served: Registry, fails: Callable[[str], bool]) -> Iterator[str]:
+    """The address of a proxy for the registry, which answers 503 if `fails` says so for a request's path."""
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            if fails(self.path):
+                self.send_error(503)
+                return
+            with contextlib.closing(http.client.HTTPConnection(served.address)) as connection:
+                connection.request("GET", self.path, headers={"Accept": ", ".join(self.headers.get_all("Accept", ()))})
+                answer = connection.getresponse()
+                self.send_response(answer.status)
+                self.send_header("Content-Type", answer.headers["Content-Type"])
+                self.end_headers()
+                self.wfile.write(answer.read())
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+def test_a_passing_error_of_the_registry_is_retried_a_few_times(
+    served: Registry, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(unpacking, "RETRY_AFTER_S", (0, 0))
+    served.push(OLD, "flaky:1.0")
+    asked: collections.Counter[str] = collections.Counter()
+
+    def fails(path: str) -> bool:
+        asked[path] += 1
+        return asked[path] == 1 or "/down/" in path
+
+    with failing_proxy(served, fails) as address:
+        assert build_of(f"{address}/flaky:1.0") == "old"
+        assert sources.list_releases(f"{address}/flaky:{{version}}") == ("1.0",)
+        assert "503" in refusal(f"{address}/down:1")
+        asked["/v2/absent/manifests/1"] = 1
+        assert "has no such image" in refusal(f"{address}/absent:1")
+    assert (asked["/v2/down/manifests/1"], asked["/v2/absent/manifests/1"]) == (3, 2)
