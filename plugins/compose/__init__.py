@@ -1,7 +1,7 @@
 """Runs the services of a Compose file as the system under test. See docs/compose.md for the user guide.
 
 names, config, file, model, keys         read a Compose file
-variables, mounts, secrets               what it takes from the user's machine
+variables, mounts, secrets, as_written   what it takes from the user's machine
 guess, first_boot, recognition           find the cluster among its services
 knowledge, log                           read the settings and logs of a known system
 trial, wording, proposal                 learn the log format of an unknown system

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -15,10 +16,9 @@ def command(model: Model, header: Header) -> str:
     """Returns the command that builds the images of the original Compose file, or "" if no service has `build`."""
     if not any(entry.build for entry in model.services.values()):
         return ""
-    words = tools.users_compose()
-    for file in (header.origin, *header.overrides):  # with -f, Compose does not look for an override file
-        words += ["-f", file]
-    return shlex.join([*words, "build"])
+    if header.overrides:  # Compose finds them again only in the project's folder, and without -f
+        return shlex.join(["env", "-C", os.path.dirname(header.origin), *tools.users_compose(), "build"])
+    return shlex.join([*tools.users_compose(), "-f", header.origin, "build"])
 
 
 def name_images(project: dict[str, Any]) -> list[str]:

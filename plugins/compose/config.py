@@ -12,7 +12,7 @@ import os
 import re
 import resource
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -23,13 +23,14 @@ from onethrone.harness.systems import registry
 from onethrone.harness.util import secret_detection
 from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.masking import Mask
-from onethrone.plugins.compose import FILE_NAMES, secrets
+from onethrone.plugins.compose import FILE_NAMES, as_written, secrets
 from onethrone.plugins.images import tools
 
 DEADLINE_S = 60
 MEMORY_BYTES_MAX = 1 << 30
 """The memory limit of each `config` process. Without it, an `env_file` of /dev/zero would use all memory."""
 _OVERRIDES = tuple(f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml"))
+_PRINT_INPUT = ("--file=-", "--project-name=none", "config", "--format=json")
 _OFFLINE = {"COMPOSE_EXPERIMENTAL_GIT_REMOTE": "false", "COMPOSE_EXPERIMENTAL_OCI_REMOTE": "false"}
 _SETTABLE = re.compile(r"(?!(LD|DOCKER|COMPOSE|XDG|GCONV)_|(PATH|HOME|BASH_ENV)$)[A-Za-z_]\w*", re.ASCII)
 _UNSET = re.compile(r'The \\?"(\w+)\\?" variable is not set')
@@ -43,7 +44,7 @@ class ComposeConfig(NamedTuple):
         written: The project before variables and `env_file` were substituted.
         variables: The environment, with what `.env` adds.
         notes: What Compose did that you might not expect.
-        overrides: The paths of the override files that were merged into the project.
+        overrides: The paths of the other files that Compose chose, such as an override file.
     """
 
     model: dict[str, Any]
@@ -56,7 +57,8 @@ class ComposeConfig(NamedTuple):
 def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     """Reads a Compose file as `docker compose up` would in its folder. Raises UsageError.
 
-    `path` must be absolute. `settings` are extra environment variables.
+    A file that Compose would not choose there is read alone, as with `--file`. `path` must be absolute. `settings`
+    are extra environment variables.
     """
     registry.refuse_path(path)
     for name, value in settings.items():
@@ -70,52 +72,77 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
         files.read(path, files.PLAN_BYTES_MAX)
     except OSError as error:
         raise UsageError(f"cannot read the file: {error.strerror}", where=str(path)) from None
-    overrides = [path.with_name(name) for name in _OVERRIDES if path.with_name(name).is_file()]
-    overrides = overrides[:1] if path.name in FILE_NAMES else []
     tool = tools.command("docker-compose")
-    whole = [*tool, *(f"--file={file}" for file in (path, *overrides)), "config", "--format=json"]
+    variables = _variables(tool, path, {**os.environ, **settings}, path.parent)
+    chosen = _chosen_by_compose(path, variables)
+    if chosen and chosen[0].parent != path.parent:  # Compose then also reads the `.env` next to the first file
+        variables = _variables(tool, path, variables, chosen[0].parent)
+    whole = [*tool, *([] if chosen else [f"--file={path}"]), "config", "--format=json"]
     with ThreadPoolExecutor() as pool:
-        results = pool.map(lambda command: _run(command, path, settings), (whole, [*whole, "--no-interpolate"]))
-        variables = _variables(tool, path, settings)
-        resolved, written = results
+        resolved, written = pool.map(
+            lambda command: _run(command, path, settings), (whole, [*whole, "--no-interpolate"])
+        )
     unset = sorted(set(_UNSET.findall(resolved.stderr)))
     if resolved.returncode:
         raise _error(path, resolved.stderr, variables, unset)
-    notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in overrides]
+
+    def parse(project: str) -> dict[str, Any]:
+        return dict(json.loads(_output([*tool, *_PRINT_INPUT, "--no-interpolate"], path, variables, project)))
+
+    unresolved = as_written.read(chosen or [path], parse) if written.returncode else json.loads(written.stdout)
+    others = [file for file in chosen if file != path]
+    if others and "COMPOSE_FILE" in variables:
+        notes = [f"COMPOSE_FILE selects {join_with_and([os.path.relpath(file, path.parent) for file in chosen])}"]
+    else:
+        notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in others]
     notes += [f"the variable {name} is not set, so it defaults to an empty string" for name in unset]
     notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
-    if written.returncode:  # for example, if a variable stands for a number in `ulimits`
-        notes.append(
-            "Compose cannot print this file without substituting its variables, so they cannot be changed by settings, "
-            "and more values than usual are treated as secrets"
-        )
     model = _with_binds(json.loads(resolved.stdout), path)
     _drop_ignored_permissions(model)
-    as_written = {} if written.returncode else json.loads(written.stdout)
-    return ComposeConfig(model, as_written, variables, notes, list(map(str, overrides)))
+    return ComposeConfig(model, unresolved, variables, notes, list(map(str, others)))
 
 
-def _variables(tool: list[str], path: Path, settings: Mapping[str, str]) -> dict[str, str]:
-    """Returns the environment, with the settings and what `.env` adds. Raises UsageError.
+def _chosen_by_compose(path: Path, variables: Mapping[str, str]) -> list[Path]:
+    """Returns the files that Compose reads in the folder of `path` if it gets no `--file`. Raises UsageError.
+
+    Returns [] if `path` does not stand for that project, because it is neither the folder's default file nor listed in
+    COMPOSE_FILE. Compose makes the choice itself, but no command of it prints the names.
+    """
+    default, override = (
+        [path.with_name(name) for name in names if os.path.exists(path.with_name(name))][:1]
+        for names in (FILE_NAMES, _OVERRIDES)
+    )
+    if "COMPOSE_FILE" not in variables:
+        return [*default, *override] if path in default else []
+    names = variables["COMPOSE_FILE"].split(variables.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
+    listed = [Path(os.path.normpath(path.parent / name)) for name in names]
+    if os.path.realpath(path) in map(os.path.realpath, listed):
+        return listed
+    if path not in default:
+        return []
+    if path.parent not in listed[0].parents:
+        raise UsageError(
+            f"COMPOSE_FILE is {variables['COMPOSE_FILE']!r}, which does not select a file of this project",
+            where=str(path),
+            remedy="Unset COMPOSE_FILE, or test the file that it names.",
+        )
+    return listed
+
+
+def _variables(tool: list[str], path: Path, given: dict[str, str], folder: Path) -> dict[str, str]:
+    """Returns the `given` variables, with what the `.env` in `folder` adds. Raises UsageError.
 
     It does not read the user's project, so that we can mask the secrets even if Compose rejects that.
     """
-    given = {**os.environ, **settings}
-
-    def output(arguments: Sequence[str], project: str) -> str:
-        result = _run([*tool, *arguments], path, settings, project)
-        if result.returncode:
-            raise _error(path, result.stderr, given, [])
-        return result.stdout
-
-    listing = output(tools.PRINT_VARIABLES, tools.EMPTY_PROJECT)
+    tool = [*tool, f"--project-directory={folder}"]
+    listing = _output([*tool, *tools.PRINT_VARIABLES], path, given, tools.EMPTY_PROJECT)
     names = set(re.findall(r"^(\w+)=", listing, re.MULTILINE)) - given.keys()
     if not names:
         return given
     # The listing does not show where a value of several lines ends. So we pass the variables to a service, and read
     # their values as JSON. A line of such a value that only looked like a variable gets no value.
     project = {"services": {"all": {"image": "none", "environment": sorted(names)}}}
-    printed = output(("--file=-", "--project-name=none", "config", "--format=json"), json.dumps(project))
+    printed = _output([*tool, *_PRINT_INPUT], path, given, json.dumps(project))
     added = json.loads(printed)["services"]["all"].get("environment", {})
     return {name: value.replace("$$", "$") for name, value in added.items() if value is not None} | given
 
@@ -146,6 +173,14 @@ def _with_binds(model: dict[str, Any], path: Path) -> dict[str, Any]:
     return model
 
 
+def _output(command: list[str], path: Path, variables: Mapping[str, str], project: str) -> str:
+    """Returns what a Compose command prints for the text `project`. Raises UsageError if the command fails."""
+    result = _run(command, path, variables, project)
+    if result.returncode:
+        raise _error(path, result.stderr, variables, [])
+    return result.stdout
+
+
 def _run(
     command: list[str], path: Path, settings: Mapping[str, str], stdin: str = ""
 ) -> subprocess.CompletedProcess[str]:
@@ -161,6 +196,7 @@ def _run(
         stdin=pipe,
         stdout=pipe,
         stderr=pipe,
+        encoding="utf-8",
         errors="replace",
     ) as process:
         try:

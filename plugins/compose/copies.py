@@ -51,7 +51,7 @@ class Header(msgspec.Struct, frozen=True):
     settings: dict[str, str] = {}
     """The variables that the user gave as settings.  The copy has them filled in."""
     overrides: list[str] = []
-    """The paths of the override files that were merged into the original."""
+    """The paths of the other files that Compose chose, such as an override file."""
 
 
 class Copy(NamedTuple):

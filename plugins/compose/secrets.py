@@ -104,7 +104,7 @@ class Separator:
 
         Variables that every shell sets, such as HOME, are left out.
         """
-        used = {*self.used, "COMPOSE_PROFILES", "COMPOSE_PROJECT_NAME"}
+        used = {*self.used, "COMPOSE_FILE", "COMPOSE_PATH_SEPARATOR", "COMPOSE_PROFILES", "COMPOSE_PROJECT_NAME"}
         names = used - {*self.variables, *self.values, "PWD", "HOME", "PATH", "USER"}
         return {name: environment[name] for name in sorted(names) if name in environment}
 

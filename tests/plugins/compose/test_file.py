@@ -137,8 +137,8 @@ def test_a_file_means_what_it_means_to_compose_and_so_does_its_copy(
         ("worker", "shop-worker-2"),
         "always",
     )
-    both = f"-f {tmp_path}/mine/compose.yaml -f {tmp_path}/mine/compose.override.yaml"
-    assert worker.container.build in (f"docker compose {both} build", f"docker-compose {both} build")
+    there = f"env -C {tmp_path}/mine"
+    assert worker.container.build in (f"{there} docker compose build", f"{there} docker-compose build")
     assert project.services["last"].depends_on == dict.fromkeys(("worker-1", "worker-2"), "service_healthy")
     for words in (
         "compose.override.yaml",

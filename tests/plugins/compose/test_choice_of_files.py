@@ -1,0 +1,116 @@
+"""Compose chooses a project's files, and they mean the same however an editor saved them."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.plugins.compose import file
+from onethrone.plugins.images import tools
+
+pytestmark = pytest.mark.containers
+
+FILES = {
+    "compose.yaml": "services: {db: {image: db, environment: {STAGE: base}}}",
+    "compose.override.yaml": "services: {db: {environment: {STAGE: development}}}",
+    "prod v2.0.yaml": "services: {db: {image: db, environment: {STAGE: production}}}",
+    "docker-compose.yml": "services: {db: {image: db, environment: {STAGE: old}}}",
+}
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("COMPOSE_FILE", raising=False)
+
+
+def write(contents: dict[str, str], encoding: str = "utf-8", newline: str = "\n") -> None:
+    for name, text in contents.items():
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text(text, encoding=encoding, newline=newline)
+
+
+@pytest.mark.parametrize(
+    ("dot_env", "named", "stage"),
+    [
+        ("COMPOSE_FILE=compose.yaml:prod v2.0.yaml", "compose.yaml", "production"),
+        ("COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE=./prod v2.0.yaml;compose.yaml", "prod v2.0.yaml", "base"),
+        ("COMPOSE_FILE=prod v2.0.yaml", "compose.yaml", "production"),
+        ("COMPOSE_FILE=prod v2.0.yaml", "docker-compose.yml", "old"),
+    ],
+)
+def test_compose_file_selects_the_files_unless_another_one_is_named(dot_env: str, named: str, stage: str) -> None:
+    write(FILES | {".env": f"{dot_env}\n"}, "utf-8-sig", "\r\n")
+    project = file.read(Path(named))
+    assert project.services["db"].container.environment == {"STAGE": stage}
+    assert any("COMPOSE_FILE" in note and "prod v2.0.yaml" in note for note in project.notes) == (stage != "old")
+    assert not any("override" in note for note in project.notes)
+
+
+def test_a_selected_file_in_a_subfolder_gets_the_dot_env_there(monkeypatch: pytest.MonkeyPatch) -> None:
+    selected = {"services": {"db": {"image": "db", "secrets": ["key"]}}, "secrets": {"key": {"environment": "KEY"}}}
+    write(FILES | {"deploy/prod.yaml": json.dumps(selected), "deploy/.env": "KEY=Vq83mTz0pLw6"})
+    monkeypatch.setenv("COMPOSE_FILE", "deploy/prod.yaml")
+    project = file.read(Path("compose.yaml"))
+    assert (project.secrets, project.from_shell) == ({"KEY": "Vq83mTz0pLw6"}, {"COMPOSE_FILE": "deploy/prod.yaml"})
+
+
+def test_a_compose_file_variable_for_another_project_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    write({"mine/compose.yaml": FILES["compose.yaml"], "other/compose.yaml": FILES["compose.yaml"]})
+    monkeypatch.setenv("COMPOSE_FILE", str(Path("other/compose.yaml").resolve()))
+    with pytest.raises(UsageError, match="COMPOSE_FILE"):
+        file.read(Path("mine/compose.yaml"))
+
+
+WITH_VARIABLES = {
+    "compose.yaml": """---
+include: [more/proxy.yaml]
+x-db: &db
+  image: db
+  extends: {file: more/base.yaml, service: base}
+  volumes: ["${DATA:-./data}:/data:ro"]
+services:
+  db:
+    <<: *db
+    environment:
+      PEERS: a=http://a:2380,b=http://b:2380
+      URL: db://admin:${DB_PASSWORD}@db
+      TIMEOUT: ${ELECTION_MS:-800}
+  worker: {image: db, env_file: worker.env, environment: {TOKEN: placeholder}}
+""",
+    "compose.override.yaml": "services:\n  worker:\n    environment: !reset {}\n",
+    "more/base.yaml": """services:
+  base:
+    ulimits: {nofile: "${NOFILE:-4096}"}
+    command: |
+      serve --level ${LEVEL:-info}
+""",
+    "more/proxy.yaml": "services: {proxy: {image: 'proxy:${PROXY_TAG:-1}'}}",
+    "worker.env": "TOKEN=Zr51kWx9qLm2\n",
+    ".env": "DB_PASSWORD=Vq83mTz0pLw6\n",
+}
+
+
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", "\r\n")])
+def test_a_variable_in_place_of_a_number_changes_nothing_else(encoding: str, newline: str) -> None:
+    """Compose cannot print such a project with `--no-interpolate`."""
+    write(WITH_VARIABLES, encoding, newline)
+    project = file.read(Path("compose.yaml"), {"ELECTION_MS": "500"})
+    db = project.services["db"].container
+    assert (db.environment["TIMEOUT"], db.ulimits) == ("500", {"nofile": (4096, 4096)})
+    assert db.command == ("serve", "--level", "info")
+    assert {"DATA", "DB_PASSWORD", "ELECTION_MS", "LEVEL", "NOFILE", "PROXY_TAG"} <= set(project.variables)
+    assert project.secrets == {"DB_PASSWORD": "Vq83mTz0pLw6", "TOKEN": "Zr51kWx9qLm2"}
+    assert not [secret for secret in project.secrets.values() if secret in json.dumps(project.copy.document)]
+
+
+def test_a_file_is_not_read_if_compose_cannot_print_it_as_written(monkeypatch: pytest.MonkeyPatch) -> None:
+    write(FILES)
+    script = 'case "$*" in *--no-interpolate*) echo "it broke" >&2; exit 1;; esac; exec "$@"'
+    failing = ["sh", "-c", script, "sh", *tools.command("docker-compose")]
+    monkeypatch.setattr(tools, "command", lambda _: failing)
+    with pytest.raises(UsageError, match="it broke"):
+        file.read(Path("compose.yaml"))
