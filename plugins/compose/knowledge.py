@@ -33,6 +33,10 @@ from onethrone.plugins.system_files.tables import AssumedTable, ImportsTable, Sy
 from onethrone.systems import Clients, Connect, OldestRelease, StateReport
 
 LOCKED = "the servers require TLS, or a password that is not in the Compose file"
+BLOCKED_BY_LOOKUPS = {
+    "redis-sentinel": "Sentinels that know the primary by its name then enter TILT mode, and do not fail over",
+}
+"""The systems whose coordinators are known to stall in a slow DNS lookup, each with what happens then."""
 FILES_MAX = 32
 """The maximum number of files in a mounted folder that are searched for logins."""
 

@@ -40,6 +40,7 @@ from onethrone.harness.systems.timeouts import NumericSetting
 from onethrone.harness.util.formats import toml
 from onethrone.harness.util.formats.toml import Document, Problem
 from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.injector.network import resolver
 from onethrone.plugins.attach import system as attached
 from onethrone.plugins.attach.client_setup import Login
 from onethrone.plugins.compose import file as compose_file
@@ -438,7 +439,7 @@ class ComposeSystem(TomlSystem):
             profile = replace(profile, timing=replace(profile.timing, run_s=run_s))
         directory = next((node.directory for node in self._nodes.values()), "")
         others = guess.in_order(self._project.services.keys() - self._member_names)
-        specs = {name: from_compose(self._project.services[name], directory) for name in others}
+        specs = {name: from_compose(self._on_host(name, services.host_of(name)), directory) for name in others}
         ports = self._assumed.client_ports
         return replace(
             profile,
@@ -637,6 +638,11 @@ class ComposeSystem(TomlSystem):
             for spec in profile.guarantees:
                 if spec.kind == "within" and spec.guarantee == "convergence":
                     yield f"the cluster itself must fail over within {spec.deadline_s:.1f} s ({spec.formula})"
+        if self._assumed.coordinators and (effect := knowledge.BLOCKED_BY_LOOKUPS.get(file.system)):
+            yield (
+                f"a lookup of a stopped container's name fails after {resolver.FORWARD_TIMEOUT_S:g} s, as in Docker if "
+                f"the machine's DNS server does not answer; {effect}, so give them IP addresses"
+            )
         if profile.clients is None and not needs_first_boot(file):
             yield f"writes are not tested: {self._assumed.no_clients or 'the system file has no [clients]'}"
         yield from self._describe_route(profile)
@@ -701,7 +707,18 @@ class ComposeSystem(TomlSystem):
 
     def _container(self, host: str) -> Container:
         """Returns the container of the member on this host."""
-        return self._members[host].container
+        return self._on_host(self._member(host), host).container
+
+    def _on_host(self, name: str, host: str) -> Service:
+        """Returns the service, with names that resolve only while its container runs on this host, as in Docker.
+
+        How long a failed lookup takes in Docker depends on the machine's DNS server. Most answer at once. We assume a
+        silent one only where that is a known cause of missed failovers, because no deadline allows for it.
+        """
+        service = self._project.services[name]
+        is_slow = self._file.system in knowledge.BLOCKED_BY_LOOKUPS and name in self._assumed.coordinators
+        nameserver = resolver.SLOW_DOCKER_ADDRESS if is_slow else resolver.DOCKER_ADDRESS
+        return replace(service, container=replace(service.container, dns_host=host, nameserver=nameserver))
 
 
 def _with_commands_of(base: ServerSpec, server: ServerSpec, *, steps_down: bool) -> ServerSpec:

@@ -49,6 +49,8 @@ PROGRAM, CONFIGURATION, FOLDER = "container_on_host.py", "container.json", "cont
 DATA_DIR = f"{FOLDER}/data"
 SHARED = "/run/onethrone-shared"
 """The folder for named volumes. All hosts of a lab share it (`harness.hosts.provision.lab_host`)."""
+CONTAINERS = f"{SHARED}/containers"
+"""The folder in which a lab's resolvers see which containers run (`nemesis.injector.network.resolver`)."""
 FAILED, NOT_EXECUTABLE, NOT_FOUND = 125, 126, 127
 """Docker's exit statuses for a container or command that could not be started."""
 NOT_STARTED = "the container cannot be started: "
@@ -269,10 +271,11 @@ class Setup:
         # Scripts take their own address from the last line.
         lines += [f"{address}\t{names}" for address in self.config["addresses"] or _lab_addresses()]
         hosts = [*read("/", "/etc/hosts").splitlines(), *(line.encode() for line in lines)]
+        nameserver = self.config["nameserver"]
         return {
             "hostname": f"{self.hostname}\n".encode(),
             "hosts": b"\n".join(hosts) + b"\n",
-            "resolv.conf": read("/", "/etc/resolv.conf"),
+            "resolv.conf": f"nameserver {nameserver}\n".encode() if nameserver else read("/", "/etc/resolv.conf"),
         }
 
     def follower(self, folder: str, name: str, offset: int) -> list[str]:
@@ -517,6 +520,7 @@ class ContainerLauncher:
     def run(self, argv: Sequence[str]) -> int:
         """Runs the container until process 1 exits. Returns the exit status, or the negated number of the signal."""
         self._await_predecessor()
+        self._hold_names()
         relay = self._relay_output()
         self._mount_root()
         _save(f"{self._folder}/config.json", self._bundle(argv))
@@ -552,6 +556,15 @@ class ContainerLauncher:
                 return
             time.sleep(0.01)
         raise NotStarted("the container is already running; `start` can run only one of the image's programs at a time")
+
+    def _hold_names(self) -> None:
+        """Tells the lab's resolvers that the container runs, by a lock that lasts until we exit, however we do."""
+        if host := self._setup.config["dns_host"]:
+            os.makedirs(CONTAINERS, exist_ok=True)
+            # It is locked before it gets its name, or a resolver would take a starting container for a stopped one.
+            partial = f"{CONTAINERS}/.{host}"
+            fcntl.flock(os.open(partial, os.O_CREAT | os.O_RDONLY, 0o644), fcntl.LOCK_EX)
+            os.replace(partial, f"{CONTAINERS}/{host}")
 
     def _relay_output(self) -> int:
         """Starts a helper that copies the container's output from a pipe to our log file, and returns its process ID.

@@ -21,16 +21,19 @@ import json
 import os
 import stat
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.errors import UsageError
+from onethrone.harness.hosts import STATE_DIRECTORY
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE
 from onethrone.harness.systems.interface import Condition, Program, ServerSpec
 from onethrone.harness.systems.packages import uploads
 from onethrone.harness.systems.packages.program_cache import ProgramTree
 from onethrone.harness.systems.sandbox import HealthCheck, HostShell, Sandbox, SandboxTraits
+from onethrone.harness.util.process import signals
 from onethrone.plugins.images import config, container_on_host, container_sysctls, static_addresses, tools
 
 _TRY_CONTAINER = """
@@ -40,6 +43,11 @@ at=$(mktemp -d -p "$at" .onethrone-XXXXXX) && cd "$at" && mkdir lower upper work
 unshare --mount --uts --ipc --pid --fork --mount-proc \\
     mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work,userxattr overlay root 2>&1 | head -n 1
 rm -rf "$at"
+"""
+LEAVE_OVERLAY = '[ "$(stat -f -c %T "$1")" != overlayfs ] || { mount -t tmpfs -o mode=755 tmpfs "$1" && echo mounted; }'
+"""A script that covers the folder `$1` with a tmpfs if it is on overlayfs, and then prints a word.
+
+A container's writable layer is the upper layer of an overlay, which the kernel does not accept on another overlay.
 """
 
 
@@ -108,6 +116,8 @@ class Container(Sandbox):
         domainname: What `hostname -f` adds to that name.
         extra_hosts: More lines for its /etc/hosts, each a name and an address.
         qualified_names: Its DNS names of the form `NAME.NETWORK`.
+        dns_host: Its host in a lab, if that host's DNS names must not resolve while it is stopped, as in Docker.
+        nameserver: The address of its DNS resolver.  Default: that of its host.
         addresses: Its static IPv4 addresses.  Its host gets them, so they need a lab that is made for the run.
         networks: The networks that it is on, each with its static IPv4 address there, or with "".
         volumes: What is mounted in it.
@@ -136,6 +146,8 @@ class Container(Sandbox):
     domainname: str = ""
     extra_hosts: Sequence[tuple[str, str]] = ()
     qualified_names: Sequence[str] = ()
+    dns_host: str = ""
+    nameserver: str = ""
     addresses: Sequence[str] = ()
     networks: Mapping[str, str] = field(default_factory=dict)
     volumes: Sequence[Volume] = ()
@@ -212,12 +224,15 @@ class Container(Sandbox):
     def prepare_hosts(
         cls, remotes: Mapping[str, HostShell], sandboxes: Mapping[str, Sandbox], *, is_lab: bool
     ) -> Sequence[str]:
-        """Gives the hosts of a lab their containers' static addresses and sysctls. Other hosts are left alone."""
+        """Gives the hosts of a lab their containers' static addresses, sysctls and a usable file system.
+
+        Other hosts are left alone.
+        """
         containers = {host: sandbox for host, sandbox in sandboxes.items() if isinstance(sandbox, Container)}
         sysctls = {host: container.sysctls for host, container in containers.items()}
         if is_lab:
             static_addresses.assign(remotes, {host: container.addresses for host, container in containers.items()})
-            return container_sysctls.apply(remotes, sysctls)
+            return [*_leave_overlay(remotes, containers), *container_sysctls.apply(remotes, sysctls)]
         if any(sysctls.values()):
             return ["`sysctls` is ignored, because Onethrone changes kernel settings only in a lab"]
         return []
@@ -270,6 +285,17 @@ class Service:
     depends_on: Mapping[str, Condition] = field(default_factory=dict)
     restart: str = "no"
     built_from: str = ""
+
+
+def _leave_overlay(remotes: Mapping[str, HostShell], hosts: Iterable[str]) -> list[str]:
+    """Keeps these hosts' files in memory if the lab is on overlayfs, and then returns a notice. Raises HostError."""
+    command = ["sh", "-c", LEAVE_OVERLAY, "sh", STATE_DIRECTORY]
+    outputs = signals.thread_map(
+        lambda host: remotes[host].run(command, idempotent=True).stdout, hosts, CONNECTING_AT_ONCE
+    )
+    if any(outputs):
+        return ["/var/tmp is on overlayfs, so the containers' files are in memory; to use a disk, make it a volume"]
+    return []
 
 
 def container_in(spec: ServerSpec) -> Container | None:

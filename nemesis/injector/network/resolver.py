@@ -17,6 +17,8 @@ The rules:
 3.  When faults overlap, their delays add up, and the answer is the first of `ANSWERS` that any of them gives.
 4.  A slow answer that is still waiting when its fault ends is sent at once.
 5.  Only lookups of IPv4 addresses are counted, and not those from `PROBE_ADDRESS`.
+6.  A query to one of `DOCKER_ADDRESSES` leaves out the hosts whose containers have stopped, as in Docker. A stale
+    answer still includes them. Our own clients ask `ADDRESS`, which forgets no name.
 
 The wire format is that of RFC 1035, over UDP only. An answer has as many records as fit in 512 bytes.
 
@@ -26,18 +28,26 @@ A host runs a copy of this one file as a program, so it must import nothing else
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import json
 import os
 import re
+import select
 import socket
 import struct
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn
 
-ADDRESS, PORT = "127.0.0.11", 53
-"""The address is that of Docker's resolver, which some images have in their configuration."""
+ADDRESS, PORT = "127.0.0.10", 53
+DOCKER_ADDRESS = "127.0.0.11"
+"""The address of Docker's resolver, which some images have in their configuration."""
+SLOW_DOCKER_ADDRESS = "127.0.0.13"
+FORWARD_TIMEOUT_S = 4.0
+"""How long Docker waits for the machine's DNS server (`extIOTimeout` in resolver.go of moby's libnetwork)."""
+CONTAINERS = "/run/onethrone-shared/containers"
+"""The folder with a file for each host whose container has started. The file is locked while the container runs."""
 NAME = re.compile(r"(?=.{1,253}\Z)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 """Matches a valid host name."""
 PROBE_ADDRESS = "127.0.0.12"
@@ -51,6 +61,11 @@ ERROR = "error"
 ANSWERS = ("timeout", "servfail", "nxdomain", "stale", "slow")
 A, PTR = 1, 12
 NOERROR, SERVFAIL, NXDOMAIN = 0, 2, 3
+DOCKER_ADDRESSES = {DOCKER_ADDRESS: (NXDOMAIN, 0.0), SLOW_DOCKER_ADDRESS: (SERVFAIL, FORWARD_TIMEOUT_S)}
+"""By the address that was asked, the response code for a stopped container's name, and its delay in seconds.
+
+Docker forwards such a query to the machine's DNS server. That server either denies the name at once, or stays silent.
+"""
 PACKET_MAX_BYTES = 512
 WAITING_MAX = 1000
 """Maximum number of slow answers that wait. Further queries get none."""
@@ -149,6 +164,16 @@ def write(path: str, content: Mapping[str, Any]) -> None:
     os.replace(path + ".new", path)
 
 
+def has_stopped(path: str) -> bool:
+    """Returns True if this file in `CONTAINERS` exists and is not locked. A paused container keeps its lock."""
+    try:
+        with open(path, "rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError:
+        return False
+    return True
+
+
 # ---- answers ---------------------------------------------------------------------------------------------------------
 
 
@@ -183,11 +208,20 @@ class Zone:
         """Returns the seconds by which faults delay the answer for this name."""
         return float(sum(fault.get("delay_s", 0) for fault in self.faults_of(name).values()))
 
-    def lookup(self, name: str) -> tuple[int, list[str]] | None:
-        """Returns the response code and the addresses for a name under the active faults, or None for no reply."""
+    def hosts_of(self, name: str) -> list[str]:
+        """Returns the hosts that have this name."""
+        return self.names.get(name, [name] if name in self.addresses else [])
+
+    def lookup(
+        self, name: str, stopped: Collection[str] = (), stopped_code: int = NXDOMAIN
+    ) -> tuple[int, list[str]] | None:
+        """Returns the response code and the addresses for a name under the active faults, or None for no reply.
+
+        The `stopped` hosts are left out. If no host remains, the response code is `stopped_code`.
+        """
         faults = self.faults_of(name).values()
         answers = {fault["answer"] for fault in faults}
-        hosts = self.names.get(name, [name] if name in self.addresses else [])
+        hosts = self.hosts_of(name)
         if "timeout" in answers:
             return None
         if "servfail" in answers:
@@ -195,40 +229,60 @@ class Zone:
         if "nxdomain" in answers or not hosts:
             return NXDOMAIN, []
         stale = {host: address for fault in faults for host, address in fault.get("addresses", {}).items()}
+        hosts = [host for host in hosts if host in stale or host not in stopped]
+        if not hosts:
+            return stopped_code, []
         return NOERROR, list(dict.fromkeys(stale.get(host, self.addresses[host]) for host in hosts))
 
-    def reply(self, query: DnsQuery) -> bytes | None:
+    def reply(self, query: DnsQuery, stopped: Collection[str] = (), stopped_code: int = NXDOMAIN) -> bytes | None:
         """Returns the packet that answers a forward or reverse query, or None if a fault suppresses the reply."""
         if query.name.endswith(_REVERSE):
             address = ".".join(reversed(query.name[: -len(_REVERSE)].split(".")))
             names = [_pack_name(name_of(host)) for host, own in self.addresses.items() if own == address]
             names.reverse()  # a run may have its own name for the host
             return pack_reply(query, NOERROR if names else NXDOMAIN, names[:1] if query.type == PTR else [])
-        result = self.lookup(query.name)
+        result = self.lookup(query.name, stopped, stopped_code)
         if result is None:
             return None
         return pack_reply(query, result[0], list(map(socket.inet_aton, result[1])) if query.type == A else [])
 
 
-def listen(port: int = PORT) -> socket.socket:
-    """Returns the resolver's bound UDP socket.
+def listen(port: int = PORT, address: str = ADDRESS) -> socket.socket:
+    """Returns a bound UDP socket.
 
     A DNS server under test can still bind the same port on all addresses, if it sets SO_REUSEADDR or SO_REUSEPORT.
     """
     sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     for option in (socket.SO_REUSEADDR, socket.SO_REUSEPORT):
         sock.setsockopt(socket.SOL_SOCKET, option, 1)
-    sock.bind((ADDRESS, port))
+    sock.bind((address, port))
     return sock
 
 
-class LabResolver:
-    """Answers the DNS queries that arrive on a socket."""
+class PendingQuery(NamedTuple):
+    """A query that has no answer yet. `stopped` and `stopped_code` are as for `Zone.lookup`, at its arrival."""
 
-    def __init__(self, sock: socket.socket, addresses: Mapping[str, str], folder: str = FOLDER) -> None:
-        self._socket, self._addresses, self._folder = sock, addresses, folder
-        self._waiting: list[tuple[float, DnsQuery, Any]] = []
-        """Each query that has no answer yet, with the time at which it came and its sender."""
+    query: DnsQuery
+    sock: socket.socket
+    sender: Any
+    due: float
+    """The monotonic time of its answer, unless a fault delays that."""
+    stopped: Collection[str] = ()
+    stopped_code: int = NXDOMAIN
+
+
+class LabResolver:
+    """Answers the DNS queries that arrive on some sockets."""
+
+    def __init__(
+        self,
+        sockets: Sequence[socket.socket],
+        addresses: Mapping[str, str],
+        folder: str = FOLDER,
+        containers: str = CONTAINERS,
+    ) -> None:
+        self._sockets, self._addresses, self._folder, self._containers = sockets, addresses, folder, containers
+        self._waiting: list[PendingQuery] = []
         self._cached: tuple[int, Zone] | None = None
         """The folder's modification time, and the zone that was read from it."""
 
@@ -245,26 +299,36 @@ class LabResolver:
                 time.sleep(RECHECK_S)
 
     def step(self) -> None:
-        """Waits for one query (only briefly if delayed answers are pending), and sends the answers that are due."""
-        self._socket.settimeout(RECHECK_S if self._waiting else None)
-        try:
-            packet, sender = self._socket.recvfrom(PACKET_MAX_BYTES)
-        except socket.timeout:
-            packet, sender = b"", None
+        """Waits for a query (only briefly if delayed answers are pending), and sends the answers that are due."""
+        ready = select.select(self._sockets, [], [], RECHECK_S if self._waiting else None)[0]
+        packets = [(sock, *sock.recvfrom(PACKET_MAX_BYTES)) for sock in ready]
         waiting, self._waiting = self._waiting, []
-        zone, query, now = self._current_zone(), parse_query(packet), time.monotonic()
-        if query is not None:
-            waiting.append((now, query, sender))
-            if query.type == A and sender[0] != PROBE_ADDRESS:
-                _count(zone, query.name)
-        delays_s = {name: zone.delay_s(name) for name in {query.name for _, query, _ in waiting}}
-        for came, query, sender in waiting:
-            if now < came + delays_s[query.name]:
-                self._waiting.append((came, query, sender))
-            elif (reply := zone.reply(query)) is not None:
+        zone, now = self._current_zone(), time.monotonic()
+        for sock, packet, sender in packets:
+            if (query := parse_query(packet)) is not None:
+                waiting.append(self._as_in_docker(PendingQuery(query, sock, sender, now), zone))
+                if query.type == A and sender[0] != PROBE_ADDRESS:
+                    _count(zone, query.name)
+        delays_s = {name: zone.delay_s(name) for name in {pending.query.name for pending in waiting}}
+        for pending in waiting:
+            if now < pending.due + delays_s[pending.query.name]:
+                self._waiting.append(pending)
+            elif (reply := zone.reply(pending.query, pending.stopped, pending.stopped_code)) is not None:
                 with contextlib.suppress(OSError):  # the sender's address may be gone
-                    self._socket.sendto(reply, sender)
+                    pending.sock.sendto(reply, pending.sender)
         del self._waiting[WAITING_MAX:]
+
+    def _as_in_docker(self, pending: PendingQuery, zone: Zone) -> PendingQuery:
+        """Returns the query with its name's stopped hosts and their delay, if it came to one of DOCKER_ADDRESSES."""
+        address = pending.sock.getsockname()[0]
+        if address not in DOCKER_ADDRESSES:
+            return pending
+        code, delay_s = DOCKER_ADDRESSES[address]
+        hosts = zone.hosts_of(pending.query.name)
+        stopped = [host for host in hosts if has_stopped(os.path.join(self._containers, host))]
+        if stopped and stopped == hosts:
+            pending = pending._replace(due=pending.due + delay_s)
+        return pending._replace(stopped=stopped, stopped_code=code)
 
     def _current_zone(self) -> Zone:
         """Returns the names and faults, reading the files only if one was added, replaced or removed.
@@ -288,7 +352,8 @@ def _count(zone: Zone, name: str) -> None:
 
 def main(addresses_json: str, report_descriptor: str, ready_message: str) -> NoReturn:
     """Listens, sends `ready_message` to the lab's supervisor through an inherited socket, and serves forever."""
-    resolver = LabResolver(listen(), json.loads(addresses_json))
+    sockets = [listen(PORT, address) for address in (ADDRESS, *DOCKER_ADDRESSES)]
+    resolver = LabResolver(sockets, json.loads(addresses_json))
     with socket.socket(fileno=int(report_descriptor)) as report:
         report.send(ready_message.encode())
     resolver.serve()

@@ -27,7 +27,6 @@ KNOWN_DIFFERENCES = {
     "the default host name is the service's name": "hostname hostname_f etc_hostname reverse_own",
     "localhost is only IPv4": "etc_hosts",
     "no ndots:0, which matters only with search domains": "resolv_conf",
-    "names resolve while their containers do not run": "lookup_job lookup_probe-job-1",
     "reverse lookups give the lab's names": "reverse_peer",
     "there is no gateway": "default_route",
     "loopback has ::1, as from Docker 26 on": "ipv6_addresses",

@@ -83,6 +83,12 @@ def test_a_quorum_that_the_sentinels_cannot_reach_fails() -> None:
     assert run_and_check(KILL).violated == ["convergence"]
 
 
+@pytest.mark.parametrize(("primary", "violated"), [("172.28.63.11", []), ("redis1", ["convergence"])])
+def test_sentinels_fail_over_only_if_they_do_not_look_up_the_stopped_primary(primary: str, violated: list[str]) -> None:
+    write_example('"monitor main 172.28.63.11', f'"resolve-hostnames yes" "monitor main {primary}')
+    assert run_and_check(KILL).violated == violated
+
+
 def test_min_replicas_to_write_limits_the_window_of_lost_writes() -> None:
     write_example()
     unlimited, limited = (run_and_check(ISOLATE, "--set", f"MIN_REPLICAS={count}") for count in (0, 1))

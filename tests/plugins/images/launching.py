@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import json
 import os
@@ -74,7 +75,10 @@ class Installed:
 def install(folder: Path, container: Container) -> Installed:
     """What a run puts on a host for this container."""
     spec = ServerSpec(identity="1", command=Command((), str(folder), ""), parser=NotImplemented, sandbox=container)
-    (folder / "programs").mkdir(parents=True)
+    folder.mkdir(parents=True, exist_ok=True)
+    if subprocess.check_output(["sh", "-c", containers.LEAVE_OVERLAY, "sh", folder], timeout=DEADLINE_S):
+        atexit.register(subprocess.run, ["umount", "--lazy", folder], check=False)
+    (folder / "programs").mkdir()
     for name, content in spec.read_files().items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)

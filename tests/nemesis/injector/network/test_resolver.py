@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import os
 import socket
 import struct
+import time
+import types
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -26,7 +30,7 @@ class Host:
 
     def __init__(self, folder: Path, server: socket.socket, client: socket.socket) -> None:
         self.folder, self.server, self.client = folder, server, client
-        self.resolver = LabResolver(server, ADDRESSES, str(folder))
+        self.resolver = LabResolver([server], ADDRESSES, str(folder), str(folder))
         client.connect(server.getsockname())
         client.settimeout(30)
 
@@ -129,3 +133,43 @@ def test_what_is_no_query_gets_no_answer(host: Host) -> None:
 def test_any_bytes_after_a_header_are_ignored_or_answered(rest: bytes) -> None:
     query = resolver.parse_query(resolver.pack_query(7, "n1")[:12] + rest)
     assert query is None or rest.startswith(resolver.pack_reply(query, NXDOMAIN, [])[12:])
+
+
+@contextlib.contextmanager
+def asking(address: str, folder: Path) -> Iterator[Host]:
+    """The container of n1 runs, that of n2 has stopped, and n3 has not started one."""
+    with (
+        resolver.listen(0, address) as server,
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client,
+        (folder / "n1").open("w") as running,
+    ):
+        fcntl.flock(running, fcntl.LOCK_EX)
+        (folder / "n2").touch()
+        host = Host(folder, server, client)
+        host.put("records", names={"db": ["n2"], "pair": ["n1", "n2"]})
+        yield host
+
+
+def test_only_containers_lose_the_name_of_a_stopped_container(tmp_path: Path) -> None:
+    with asking(resolver.DOCKER_ADDRESS, tmp_path) as host:
+        assert host.ask("db") == host.ask("db", AAAA) == (NXDOMAIN, [])
+        assert host.ask("pair") == host.ask("n1") == (NOERROR, ["10.42.0.1"])
+        assert host.ask("n3") == (NOERROR, ["10.42.0.3"])
+        host.put("f1.fault", hosts=["n2"], **STALE)
+        assert host.ask("db") == (NOERROR, ["10.42.0.254"])
+        (tmp_path / "f1.fault").unlink()
+    with asking(resolver.ADDRESS, tmp_path) as host:
+        assert host.ask("db") == (NOERROR, ["10.42.0.2"])
+
+
+def test_with_a_silent_outside_server_a_stopped_name_fails_after_4_s(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = types.SimpleNamespace(monotonic=lambda: 0.0, time_ns=time.time_ns)
+    monkeypatch.setattr(resolver, "time", clock)
+    with asking(resolver.SLOW_DOCKER_ADDRESS, tmp_path) as host:
+        assert host.ask("db") is None
+        clock.monotonic = lambda: 3.9
+        assert (host.ask("pair"), host.ask("example.com")) == ((NOERROR, ["10.42.0.1"]), (NXDOMAIN, []))
+        clock.monotonic = lambda: 4.0
+        assert resolver.parse_reply(host.receive())[1:] == (resolver.SERVFAIL, [])
