@@ -21,7 +21,7 @@ import json
 import os
 import stat
 import zlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -287,7 +287,7 @@ class Service:
     built_from: str = ""
 
 
-def _leave_overlay(remotes: Mapping[str, HostShell], hosts: Iterable[str]) -> list[str]:
+def _leave_overlay(remotes: Mapping[str, HostShell], hosts: Collection[str]) -> list[str]:
     """Keeps these hosts' files in memory if the lab is on overlayfs, and then returns a notice. Raises HostError."""
     command = ["sh", "-c", LEAVE_OVERLAY, "sh", STATE_DIRECTORY]
     outputs = signals.thread_map(
