@@ -13,6 +13,7 @@ after                            the allowance is
 `stale`                          `cache_s`
 a move, from the host's return   `cache_s`, even if the name followed at once or nobody looked it up
 the fact `new-address`           `cache_s`, which includes the cache of the cluster's DNS
+a restart, with `forgets_names`  `negative_cache_s`
 ===============================  =======================================================================
 
 The rules:
@@ -75,13 +76,13 @@ class DnsFaultTime(NamedTuple):
     until: int
     over: int
     is_cached: bool = False
-    """Whether only cached answers were wrong, after a host moved to a new address."""
+    """Whether only cached answers were wrong, after a host moved to a new address or got its name back."""
     is_guess: bool = False
     """Whether we saw no lookups, so that the hosts may not use DNS at all. It is allowed for, but never blamed."""
 
     @property
     def is_certain(self) -> bool:
-        """Whether the fault is verified. A guess rests on a new address that we saw ourselves, and not on its fault."""
+        """Whether the fault is verified. A guess rests on a new address or a restart, and not on its fault."""
         return self.is_guess or self.fault.started is not None
 
     def concerns(self, hosts: Collection[str]) -> bool:
@@ -106,7 +107,7 @@ class DnsFaultTime(NamedTuple):
 def fault_times(table: Table) -> list[DnsFaultTime]:
     """Returns all periods in which DNS answers were wrong, whether in the resolver or only in caches."""
     of_faults = [one for fault in table.faults for one in (*_answers(fault, table.run), *_caches(fault, table.run))]
-    return [*of_faults, *_caches_after_new_addresses(table)]
+    return [*of_faults, *_caches_after_new_addresses(table), *_caches_after_restarts(table)]
 
 
 def _answers(fault: RecordedFault, run: RunOp) -> Iterator[DnsFaultTime]:
@@ -147,6 +148,21 @@ def _caches_after_new_addresses(table: Table) -> Iterator[DnsFaultTime]:
             if earlier := [fault for fault in table.faults if fault.ops[0].time <= since]:
                 over = until - 1 + round(table.run.lookup_times.cache_s * 1e9)
                 yield DnsFaultTime(earlier[-1], asks, None, since, since, over, is_cached=True, is_guess=True)
+
+
+def _caches_after_restarts(table: Table) -> Iterator[DnsFaultTime]:
+    """Yields the periods in which caches may still hold a failed lookup of a server that was down."""
+    negative_cache_ns = round(table.run.lookup_times.negative_cache_s * 1e9)
+    if not (table.run.forgets_names and negative_cache_ns):
+        return
+    for fault in table.faults:
+        for fact, extent in fault.effects.items():
+            if fact.kind != "down":
+                continue
+            asks = {asker: [fact.host] for asker in table.run.ensemble if asker != fact.host}
+            for _, back in extent.may:
+                over = min(FOREVER, back + negative_cache_ns)
+                yield DnsFaultTime(fault, asks, None, back, back, over, is_cached=True, is_guess=True)
 
 
 @derived

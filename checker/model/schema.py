@@ -219,6 +219,8 @@ class RunOp(msgspec.Struct):
     quorum: QuorumRule = msgspec.field(default_factory=lambda: QuorumRule("majority"))
     deadlines: Deadlines = msgspec.field(default_factory=Deadlines, name="bounds")
     lookup_times: LookupTimes = LookupTimes()
+    forgets_names: bool = False
+    """Whether a server's name does not resolve while the server is down, as in Docker."""
     speedup: Annotated[float, msgspec.Meta(ge=1, le=10**6)] = 1
     """The factor by which the system's timeouts were divided (`checker.conclusions.shortened_timeouts`)."""
     fast_deadlines: FastDeadlines | None = msgspec.field(default=None, name="fast_bounds")

@@ -161,6 +161,7 @@ def _feature_fields(profile: Profile) -> dict[str, object]:
         durable_epochs=features.durable_epochs,
         survives_power_cut=features.survives_power_cut,
         automatic_handover=features.automatic_handover,
+        forgets_names=features.forgets_names,
     )
 
 

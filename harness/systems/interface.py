@@ -343,6 +343,7 @@ class Features:
             cluster. Empty if the system cannot be mixed with others.
         bugs: The names of the bugs that can be planted.
         simulated: Whether the simulator can run this system's protocol core.
+        forgets_names: Whether a server's name does not resolve while the server is down, as in Docker.
     """
 
     observers: bool = False
@@ -359,6 +360,7 @@ class Features:
     protocol: str = ""
     bugs: Collection[str] = ()
     simulated: bool = False
+    forgets_names: bool = False
 
 
 @dataclass(frozen=True)

@@ -443,7 +443,7 @@ class ComposeSystem(TomlSystem):
         ports = self._assumed.client_ports
         return replace(
             profile,
-            features=replace(profile.features, must_recover="convergence" not in file.guarantees),
+            features=replace(profile.features, must_recover="convergence" not in file.guarantees, forgets_names=True),
             name=file.name,
             title=file.title or (self._format.title if self._format else file.name),
             systems={host: service.name for host, service in self._members.items()},

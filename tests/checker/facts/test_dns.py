@@ -129,6 +129,19 @@ def test_a_cache_may_keep_the_old_address_after_a_move(asks: Any, cache_s: int, 
     assert ("n2 and n3 may have cached the old address" in verdict.summary) == bool(cache_s)
 
 
+@pytest.mark.parametrize(
+    ("forgets_names", "until", "is_late"), [(True, 22.5, False), (True, 23.5, True), (False, 22.5, True)]
+)
+def test_a_cache_may_keep_the_failed_lookup_of_a_stopped_container(forgets_names, until, is_late, tmp_path):
+    """The servers are back at 10 s. The deadline is 9 s, and a failed lookup is cached for 4 s."""
+    builder = outage(until=until, lookup_times=TIMES, forgets_names=forgets_names)
+    builder.fault("f1", "kill", [{"down": ["n1", "n2"]}], 3.1, 10)
+    for host in ("n1", "n2"):
+        builder.started(host, 10.0)
+        builder.state(host, at=10.01)
+    assert ("convergence" in builder.check(tmp_path).violated) == is_late
+
+
 def test_a_known_limit_can_name_the_fault(tmp_path: Path) -> None:
     add_dns_fault(builder := outage(), {"n1": ["n2"]}, 2, 29)
     [violation] = builder.check(tmp_path).violations
