@@ -18,3 +18,8 @@ services:
   sentinel3: {extends: {file: ../orders/compose.yaml, service: sentinel3}}
   api: {<<: *app, command: python3 /app/api.py, ports: ["8080:8080"]}
   worker: {<<: *app, command: python3 /app/worker.py}
+
+networks:
+  default:
+    ipam:
+      config: [{subnet: 172.28.64.0/24, ip_range: 172.28.64.128/25}]   # for the static addresses of the Redis servers

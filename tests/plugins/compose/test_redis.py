@@ -21,6 +21,7 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.lab, pytest.mark.compose, pytest.mark.pypi, pytest.mark.timeout(900)]
 
 RESULTS = Path("results")
+PRIMARY = "172.28.63.11"
 KILL = '[[fault]]\ntype = "kill"\ntargets = "leader"\nuntil = "converged"\n'
 ISOLATE = '[[fault]]\ntype = "partition"\ntargets = "leader"\nfor = "20s"\n'
 HAPROXY = """defaults
@@ -50,8 +51,11 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def write(services: dict[str, Any]) -> None:
-    Path("compose.yaml").write_text(json.dumps({"services": services}))
+def write(services: dict[str, Any], primary: str) -> None:
+    """Writes a Compose file in which the service `primary` has the address `PRIMARY`."""
+    services = services | {primary: services[primary] | {"networks": {"default": {"ipv4_address": PRIMARY}}}}
+    networks = {"default": {"ipam": {"config": [{"subnet": "172.28.63.0/24"}]}}}
+    Path("compose.yaml").write_text(json.dumps({"services": services, "networks": networks}))
 
 
 def write_example(old: str = "", new: str = "") -> None:
@@ -83,7 +87,7 @@ def test_a_quorum_that_the_sentinels_cannot_reach_fails() -> None:
     assert run_and_check(KILL).violated == ["convergence"]
 
 
-@pytest.mark.parametrize(("primary", "violated"), [("172.28.63.11", []), ("redis1", ["convergence"])])
+@pytest.mark.parametrize(("primary", "violated"), [(PRIMARY, []), ("redis1", ["convergence"])])
 def test_sentinels_fail_over_only_if_they_do_not_look_up_the_stopped_primary(primary: str, violated: list[str]) -> None:
     write_example('"monitor main 172.28.63.11', f'"resolve-hostnames yes" "monitor main {primary}')
     assert run_and_check(KILL).violated == violated
@@ -96,7 +100,7 @@ def test_min_replicas_to_write_limits_the_window_of_lost_writes() -> None:
 
 
 def test_two_servers_with_passwords_their_own_ports_and_a_proxy() -> None:
-    master = {"REDIS_MASTER_HOST": "red", "REDIS_MASTER_PORT_NUMBER": "7001", "REDIS_MASTER_PASSWORD": "hunter-2-x"}
+    master = {"REDIS_MASTER_HOST": PRIMARY, "REDIS_MASTER_PORT_NUMBER": "7001", "REDIS_MASTER_PASSWORD": "hunter-2-x"}
     server = {"image": str(images.bitnami("redis").archive())}
     own = master | {"REDIS_PASSWORD": "hunter-2-x"}
     timeouts = {"REDIS_SENTINEL_DOWN_AFTER_MILLISECONDS": "3000", "REDIS_SENTINEL_FAILOVER_TIMEOUT": "4000"}
@@ -115,13 +119,13 @@ def test_two_servers_with_passwords_their_own_ports_and_a_proxy() -> None:
         "proxy": {"image": str(proxy.archive()), "command": "/usr/sbin/haproxy -db -f /haproxy.cfg"},
     }
     # No server has the Sentinels' password, so the extra client can only use the proxy.
-    write(services)
+    write(services, "red")
     assert assert_fails_over(run_and_check(KILL), "proxy:5001")["deciders"] == ["watch-1", "watch-2", "watch-3"]
 
     # With the password, it prefers the Sentinels, unless the user names the proxy.
     for name in ("red", "blue"):
         services[name]["environment"]["REDIS_SENTINEL_PASSWORD"] = "other-3-y"
-    write(services)
+    write(services, "red")
     assert_fails_over(run_and_check(KILL), "Sentinel")
     Path("proxy.toml").write_text('compose = "compose.yaml"\nsettings.via = "proxy:5001"')
     assert_fails_over(run_and_check(KILL, system="proxy.toml"), "proxy:5001")
@@ -132,13 +136,13 @@ def test_valkey_with_a_sentinel_beside_each_server_and_users_on_its_command_line
     here = HostPlatform(platform.machine(), platform.python_version(), platform.libc_ver()[1])
     with conda.fetched("valkey-server", "9.1.0", here) as tree:
         image = str(images.redis("valkey", str(tree.path / "bin")).archive())
-    script = """
-        [ -f s.conf ] || printf 'sentinel %s\\n' 'resolve-hostnames yes' 'monitor m a 6379 2' 'auth-user m admin' \\
+    script = f"""
+        [ -f s.conf ] || printf 'sentinel %s\\n' 'monitor m {PRIMARY} 6379 2' 'auth-user m admin' \\
             'auth-pass m open-4-z' 'down-after-milliseconds m 2000' 'failover-timeout m 3000' > s.conf
         valkey-sentinel s.conf &
         exec valkey-server --user default off --user admin on '>open-4-z' '~*' '&*' +@all \\
             --primaryuser admin --primaryauth open-4-z """
-    flags = {"a": "", "b": "--replicaof a 6379 --replica-priority 0", "c": "--replicaof a 6379"}
-    write({name: {"image": image, "command": ["sh", "-c", script + own]} for name, own in flags.items()})
+    flags = {"a": "", "b": f"--replicaof {PRIMARY} 6379 --replica-priority 0", "c": f"--replicaof {PRIMARY} 6379"}
+    write({name: {"image": image, "command": ["sh", "-c", script + own]} for name, own in flags.items()}, "a")
     replication = assert_fails_over(run_and_check(KILL), "Sentinel")
     assert (replication["deciders"], replication["ineligible"]) == (["a", "b", "c"], ["b"])
