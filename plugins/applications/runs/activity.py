@@ -121,7 +121,8 @@ class ApplicationActivity(Activity):
             _verify(context, traffic.name, checks[traffic.name])
             traffic.start()
 
-        _for_each(self._traffic, verify_and_start)
+        with context.progress.working(f"waiting for {join_with_and(list(checks))} to answer the first requests"):
+            _for_each(self._traffic, verify_and_start)
 
     def errors(self) -> list[str]:
         """Returns the failures of our own clients."""
