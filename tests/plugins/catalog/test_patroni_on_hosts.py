@@ -108,7 +108,7 @@ def test_spilo_switches_over_to_a_replica_with_a_separate_wal_folder() -> None:
     server = {"image": str(patroni.spilo().archive()), "environment": variables}
     write(patroni.etcd_services(str(patroni.image().archive()), 1) | {"one": server, "two": server})
     passed_run(SWITCH_OVER)
-    leaders = {op.process for op in read(latest_run(RESULTS)) if op.f == "state" and op.value.role == "LEADING"}
+    leaders = {op.process for op in read(latest_run(RESULTS)) if op.f == "state" and op.value["role"] == "LEADING"}
     assert leaders == {"one", "two"}
 
 
