@@ -41,6 +41,7 @@ SCRIPTS_MAX = 20
 """Maximum number of scripts in a folder that goes in `[files]`. A larger folder becomes an upload."""
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
+_TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201c\u201d\u201e"
 _ON_HOSTS = re.compile(r"/(usr|s?bin|lib\w*|etc|opt|dev|proc|sys|run|var(?!/tmp))(/|\Z)")
 _SEPARATORS = re.compile(r"[=:,;<>|&()]")
 _BESIDE_JAVASCRIPT = ("node_modules", "package.json")
@@ -81,6 +82,9 @@ class RequiredFiles:
             words = shlex.split(command)
         except ValueError as error:
             raise UsageError(f"{command!r} is not a valid shell command: {str(error).lower()}") from None
+        for word in words:
+            if (bare := word.strip(_TYPOGRAPHIC_QUOTES)) != word and bare and self._is_local(bare):
+                raise UsageError(f"{word}: replace the typographic quotes with straight ones")
         program = next((word for word in words if word not in ("exec", "env") and "=" not in word), "")
         renamed = {program: self._add_program(program)} if program else {}
         for before, word in zip(["", *words], words, strict=False):

@@ -154,6 +154,7 @@ def test_an_error_names_the_cause(sample: Sample) -> None:
         ("checks.py.txt", GUARANTEE, "--guarantee FILE:holds", "ends in .py"),
         ("unused", "", "--system etcd --set version=“3.4.3”", "typographic quotes"),
         ("unused", "", "--name=‘night’", "typographic quotes"),
+        ("lock.py", "", "--store etcd --candidate 'python3 “lock.py”'", "typographic quotes"),
         ("APP.YAML", "\ufeffapiVersion: v1\r\nkind: Pod\r\n", "--system FILE", "a Kubernetes manifest"),
     ],
 )
