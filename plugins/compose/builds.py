@@ -17,7 +17,8 @@ def command(model: Model, header: Header) -> str:
     if not any(entry.build for entry in model.services.values()):
         return ""
     if header.overrides:  # Compose finds them again only in the project's folder, and without -f
-        return shlex.join(["env", "-C", os.path.dirname(header.origin), *tools.users_compose(), "build"])
+        folder = header.folder or os.path.dirname(header.origin)
+        return shlex.join(["env", "-C", folder, *tools.users_compose(), "build"])
     return shlex.join([*tools.users_compose(), "-f", header.origin, "build"])
 
 

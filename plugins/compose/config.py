@@ -21,7 +21,7 @@ from onethrone.checker.text.plural import join_with_and
 from onethrone.errors import UsageError
 from onethrone.harness.systems import registry
 from onethrone.harness.util import secret_detection
-from onethrone.harness.util.filesystem import files
+from onethrone.harness.util.filesystem import files, saved_copies
 from onethrone.harness.util.masking import Mask
 from onethrone.plugins.compose import FILE_NAMES, as_written, secrets
 from onethrone.plugins.images import tools
@@ -45,6 +45,7 @@ class ComposeConfig(NamedTuple):
         variables: The environment, with what `.env` adds.
         notes: What Compose did that you might not expect.
         overrides: The paths of the other files that Compose chose, such as an override file.
+        folder: The folder in which Compose chose them.
     """
 
     model: dict[str, Any]
@@ -52,12 +53,58 @@ class ComposeConfig(NamedTuple):
     variables: dict[str, str]
     notes: list[str]
     overrides: list[str]
+    folder: Path
+
+
+class _Compose(NamedTuple):
+    """The Compose program `tool`, as it runs in `folder` to read the user's file `path`."""
+
+    tool: list[str]
+    path: Path
+    folder: Path
+
+    def output(self, arguments: list[str], variables: Mapping[str, str], project: str) -> str:
+        """Returns what a command prints for the text `project`. Raises UsageError if the command fails."""
+        result = self.run(arguments, variables, project)
+        if result.returncode:
+            raise _error(self.path, result.stderr, variables, [])
+        return result.stdout
+
+    def run(
+        self, arguments: list[str], variables: Mapping[str, str], stdin: str = ""
+    ) -> subprocess.CompletedProcess[str]:
+        """Runs a command with a memory limit. Raises UsageError if it times out."""
+        command, pipe = [*self.tool, *arguments], subprocess.PIPE
+        with subprocess.Popen(
+            command,
+            cwd=self.folder,
+            env={**os.environ, **variables, **_OFFLINE, "PWD": str(self.folder)},
+            stdin=pipe,
+            stdout=pipe,
+            stderr=pipe,
+            encoding="utf-8",
+            errors="replace",
+        ) as process:
+            try:
+                with contextlib.suppress(OSError):  # it has ended, or has a lower limit
+                    resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+                output, errors = process.communicate(stdin, timeout=DEADLINE_S)
+            except subprocess.TimeoutExpired:
+                remedy = "Check that every file it refers to is a regular file."
+                raise UsageError(
+                    f"Compose did not finish reading the file within {DEADLINE_S} s",
+                    where=str(self.path),
+                    remedy=remedy,
+                ) from None
+            finally:
+                process.kill()
+        return subprocess.CompletedProcess(command, process.returncode, output, errors)
 
 
 def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
-    """Reads a Compose file as `docker compose up` would in its folder. Raises UsageError.
+    """Reads a Compose file as `docker compose up` would. Raises UsageError.
 
-    A file that Compose would not choose there is read alone, as with `--file`. `path` must be absolute. `settings`
+    A file that Compose would not choose by itself is read alone, as with `--file`. `path` must be absolute. `settings`
     are extra environment variables.
     """
     registry.refuse_path(path)
@@ -72,54 +119,98 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
         files.read(path, files.PLAN_BYTES_MAX)
     except OSError as error:
         raise UsageError(f"cannot read the file: {error.strerror}", where=str(path)) from None
-    tool = tools.command("docker-compose")
-    variables = _variables(tool, path, {**os.environ, **settings}, path.parent)
-    chosen = _chosen_by_compose(path, variables)
-    if chosen and chosen[0].parent != path.parent:  # Compose then also reads the `.env` next to the first file
-        variables = _variables(tool, path, variables, chosen[0].parent)
-    whole = [*tool, *([] if chosen else [f"--file={path}"]), "config", "--format=json"]
+    compose, variables = _where_selected(path, {**os.environ, **settings})
+    chosen = _chosen_by_compose(compose, variables)
+    if chosen and chosen[0].parent != compose.folder:  # Compose then also reads the `.env` next to the first file
+        variables = _variables(compose, variables, chosen[0].parent)
+    whole = [*([] if chosen else [f"--file={path}"]), "config", "--format=json"]
     with ThreadPoolExecutor() as pool:
-        resolved, written = pool.map(
-            lambda command: _run(command, path, settings), (whole, [*whole, "--no-interpolate"])
-        )
+        resolved, written = pool.map(lambda words: compose.run(words, settings), (whole, [*whole, "--no-interpolate"]))
     unset = sorted(set(_UNSET.findall(resolved.stderr)))
     if resolved.returncode:
-        raise _error(path, resolved.stderr, variables, unset)
+        raise _error(path, resolved.stderr, variables, _used_in(written.stdout or saved_copies.text_of(path), unset))
 
     def parse(project: str) -> dict[str, Any]:
-        return dict(json.loads(_output([*tool, *_PRINT_INPUT, "--no-interpolate"], path, variables, project)))
+        return dict(json.loads(compose.output([*_PRINT_INPUT, "--no-interpolate"], variables, project)))
 
     unresolved = as_written.read(chosen or [path], parse) if written.returncode else json.loads(written.stdout)
     others = [file for file in chosen if file != path]
     if others and "COMPOSE_FILE" in variables:
-        notes = [f"COMPOSE_FILE selects {join_with_and([os.path.relpath(file, path.parent) for file in chosen])}"]
+        notes = [f"COMPOSE_FILE selects {join_with_and([os.path.relpath(file, compose.folder) for file in chosen])}"]
     else:
         notes = [f"{file.name} is merged into {path.name}, as Compose does" for file in others]
-    notes += [f"the variable {name} is not set, so it defaults to an empty string" for name in unset]
+    in_files = _used_in(json.dumps(unresolved), unset)
+    notes += [f"the variable {name} is not set, so it defaults to an empty string" for name in in_files]
+    if in_files != unset:
+        notes.append("Compose takes a `$` in an env file for an unset variable; to keep it, use single quotes")
     notes += [f"the variable {name} is set to {value}" for name, value in settings.items()]
     model = _with_binds(json.loads(resolved.stdout), path)
     _drop_ignored_permissions(model)
-    return ComposeConfig(model, unresolved, variables, notes, list(map(str, others)))
+    return ComposeConfig(model, unresolved, variables, notes, list(map(str, others)), compose.folder)
 
 
-def _chosen_by_compose(path: Path, variables: Mapping[str, str]) -> list[Path]:
-    """Returns the files that Compose reads in the folder of `path` if it gets no `--file`. Raises UsageError.
+def _used_in(text: str, names: list[str]) -> list[str]:
+    """Returns the variables that a project's text refers to. Any other name may be the end of a password with a `$`."""
+    return [name for name in names if re.search(rf"\$\{{?{name}\b", text)]
 
-    Returns [] if `path` does not stand for that project, because it is neither the folder's default file nor listed in
-    COMPOSE_FILE. Compose makes the choice itself, but no command of it prints the names.
+
+def _where_selected(path: Path, given: dict[str, str]) -> tuple[_Compose, dict[str, str]]:
+    """Returns Compose in the folder in which the user would run it, and the variables there. Raises UsageError.
+
+    That is the file's own folder, unless COMPOSE_FILE selects the file from the working directory or a folder above it.
     """
+    own = _Compose(tools.command("docker-compose"), path, path.parent)
+    own_variables = _variables(own, given, own.folder)
+    if _is_among(path, _listed(own.folder, own_variables)):
+        return own, own_variables
+    for folder in dict.fromkeys([Path.cwd(), *own.folder.parents]):
+        if folder != own.folder and (_is_among(path, _listed(folder, given)) or _may_select(folder / ".env", path)):
+            there = own._replace(folder=folder)
+            variables = _variables(there, given, folder)
+            if _is_among(path, _listed(folder, variables)):
+                return there, variables
+    return own, own_variables
+
+
+def _may_select(env_file: Path, path: Path) -> bool:
+    """Returns True if an env file outside the folder of `path` is worth asking Compose about.
+
+    Another user's file, such as one in /tmp, must not be able to add services.
+    """
+    if not os.path.isfile(env_file) or env_file.stat().st_uid not in (os.getuid(), path.stat().st_uid):
+        return False
+    return "COMPOSE_FILE" in saved_copies.text_of(env_file)
+
+
+def _listed(folder: Path, variables: Mapping[str, str]) -> list[Path]:
+    """Returns the files that COMPOSE_FILE selects if Compose runs in `folder`."""
+    if "COMPOSE_FILE" not in variables:
+        return []
+    names = variables["COMPOSE_FILE"].split(variables.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
+    return [Path(os.path.normpath(folder / name)) for name in names]
+
+
+def _is_among(path: Path, others: list[Path]) -> bool:
+    return os.path.realpath(path) in map(os.path.realpath, others)
+
+
+def _chosen_by_compose(compose: _Compose, variables: Mapping[str, str]) -> list[Path]:
+    """Returns the files that Compose reads if it gets no `--file`. Raises UsageError.
+
+    Returns [] if the user's file does not stand for that project, because it is neither its folder's default file nor
+    listed in COMPOSE_FILE. Compose makes the choice itself, but no command of it prints the names.
+    """
+    path, listed = compose.path, _listed(compose.folder, variables)
     default, override = (
         [path.with_name(name) for name in names if os.path.exists(path.with_name(name))][:1]
         for names in (FILE_NAMES, _OVERRIDES)
     )
-    if "COMPOSE_FILE" not in variables:
-        return [*default, *override] if path in default else []
-    names = variables["COMPOSE_FILE"].split(variables.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
-    listed = [Path(os.path.normpath(path.parent / name)) for name in names]
-    if os.path.realpath(path) in map(os.path.realpath, listed):
+    if _is_among(path, listed):
         return listed
     if path not in default:
         return []
+    if not listed:
+        return [*default, *override]
     if path.parent not in listed[0].parents:
         raise UsageError(
             f"COMPOSE_FILE is {variables['COMPOSE_FILE']!r}, which does not select a file of this project",
@@ -129,20 +220,20 @@ def _chosen_by_compose(path: Path, variables: Mapping[str, str]) -> list[Path]:
     return listed
 
 
-def _variables(tool: list[str], path: Path, given: dict[str, str], folder: Path) -> dict[str, str]:
+def _variables(compose: _Compose, given: dict[str, str], folder: Path) -> dict[str, str]:
     """Returns the `given` variables, with what the `.env` in `folder` adds. Raises UsageError.
 
     It does not read the user's project, so that we can mask the secrets even if Compose rejects that.
     """
-    tool = [*tool, f"--project-directory={folder}"]
-    listing = _output([*tool, *tools.PRINT_VARIABLES], path, given, tools.EMPTY_PROJECT)
+    directory = f"--project-directory={folder}"
+    listing = compose.output([directory, *tools.PRINT_VARIABLES], given, tools.EMPTY_PROJECT)
     names = set(re.findall(r"^(\w+)=", listing, re.MULTILINE)) - given.keys()
     if not names:
         return given
     # The listing does not show where a value of several lines ends. So we pass the variables to a service, and read
     # their values as JSON. A line of such a value that only looked like a variable gets no value.
     project = {"services": {"all": {"image": "none", "environment": sorted(names)}}}
-    printed = _output([*tool, *_PRINT_INPUT], path, given, json.dumps(project))
+    printed = compose.output([directory, *_PRINT_INPUT], given, json.dumps(project))
     added = json.loads(printed)["services"]["all"].get("environment", {})
     return {name: value.replace("$$", "$") for name, value in added.items() if value is not None} | given
 
@@ -171,46 +262,6 @@ def _with_binds(model: dict[str, Any], path: Path) -> dict[str, Any]:
         if mount.get("type") == "volume" and mount.get("source") in folders:
             mount.update(type="bind", source=folders[mount["source"]])
     return model
-
-
-def _output(command: list[str], path: Path, variables: Mapping[str, str], project: str) -> str:
-    """Returns what a Compose command prints for the text `project`. Raises UsageError if the command fails."""
-    result = _run(command, path, variables, project)
-    if result.returncode:
-        raise _error(path, result.stderr, variables, [])
-    return result.stdout
-
-
-def _run(
-    command: list[str], path: Path, settings: Mapping[str, str], stdin: str = ""
-) -> subprocess.CompletedProcess[str]:
-    """Runs a Compose command in the folder of `path`, with a memory limit.
-
-    Raises UsageError if the command times out.
-    """
-    pipe = subprocess.PIPE
-    with subprocess.Popen(
-        command,
-        cwd=path.parent,
-        env={**os.environ, **settings, **_OFFLINE, "PWD": str(path.parent)},
-        stdin=pipe,
-        stdout=pipe,
-        stderr=pipe,
-        encoding="utf-8",
-        errors="replace",
-    ) as process:
-        try:
-            with contextlib.suppress(OSError):  # it has ended, or has a lower limit
-                resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-            output, errors = process.communicate(stdin, timeout=DEADLINE_S)
-        except subprocess.TimeoutExpired:
-            remedy = "Check that every file it refers to is a regular file."
-            raise UsageError(
-                f"Compose did not finish reading the file within {DEADLINE_S} s", where=str(path), remedy=remedy
-            ) from None
-        finally:
-            process.kill()
-    return subprocess.CompletedProcess(command, process.returncode, output, errors)
 
 
 def _error(path: Path, output: str, variables: Mapping[str, str], unset: list[str]) -> UsageError:

@@ -52,6 +52,8 @@ class Header(msgspec.Struct, frozen=True):
     """The variables that the user gave as settings.  The copy has them filled in."""
     overrides: list[str] = []
     """The paths of the other files that Compose chose, such as an override file."""
+    folder: str = ""
+    """The folder in which Compose chose them. Default: that of the original."""
 
 
 class Copy(NamedTuple):

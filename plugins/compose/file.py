@@ -177,6 +177,7 @@ def _read_original(path: Path, settings: Mapping[str, str]) -> tuple[Copy, secre
         masked=masked,
         settings=dict(settings),
         overrides=loaded.overrides,
+        folder=str(loaded.folder),
         mounts={source: {name: file.mode for name, file in tree.items()} for source, tree in small.items()},
     )
     return Copy(document, header, small), separator, whole

@@ -58,6 +58,33 @@ def test_a_selected_file_in_a_subfolder_gets_the_dot_env_there(monkeypatch: pyte
     assert (project.secrets, project.from_shell) == ({"KEY": "Vq83mTz0pLw6"}, {"COMPOSE_FILE": "deploy/prod.yaml"})
 
 
+@pytest.mark.parametrize("named", ["deploy/compose.yaml", "deploy/prod v2.0.yaml"])
+@pytest.mark.parametrize(("is_exported", "from_folder"), [(False, "."), (False, "deploy"), (True, ".")])
+def test_compose_file_may_select_files_in_a_subfolder(named, is_exported, from_folder, monkeypatch) -> None:
+    write({f"deploy/{name}": text for name, text in FILES.items()})
+    selection, path, top = "deploy/compose.yaml:deploy/prod v2.0.yaml", Path(named).resolve(), Path.cwd()
+    if is_exported:
+        monkeypatch.setenv("COMPOSE_FILE", selection)
+    else:
+        write({".env": f"COMPOSE_FILE={selection}"})
+    monkeypatch.chdir(from_folder)
+    project = file.read(path)
+    assert project.services["db"].container.environment == {"STAGE": "production"}
+    assert project.copy.header.folder == str(top)
+
+
+def test_the_dot_env_of_another_project_in_a_parent_folder_is_ignored() -> None:
+    write({f"mine/{name}": text for name, text in FILES.items()} | {".env": "COMPOSE_FILE=other.yaml"})
+    assert file.read(Path("mine/compose.yaml")).services["db"].container.environment == {"STAGE": "development"}
+
+
+def test_the_part_of_a_password_that_compose_takes_for_a_variable_is_not_shown() -> None:
+    service = {"image": "db:1${TAG}", "environment": {"KEY": "${DB_PASSWORD}"}}
+    write({"compose.yaml": json.dumps({"services": {"db": service}}), ".env": "DB_PASSWORD=Vq83mTz0pLw6$Zr51kWx9qLm2"})
+    notes = " ".join(file.read(Path("compose.yaml")).notes)
+    assert ("TAG" in notes, "single quotes" in notes, "Zr51kWx9qLm2" in notes) == (True, True, False)
+
+
 def test_a_compose_file_variable_for_another_project_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     write({"mine/compose.yaml": FILES["compose.yaml"], "other/compose.yaml": FILES["compose.yaml"]})
     monkeypatch.setenv("COMPOSE_FILE", str(Path("other/compose.yaml").resolve()))
