@@ -154,12 +154,17 @@ def test_an_error_names_the_cause(sample: Sample) -> None:
         ("checks.py.txt", GUARANTEE, "--guarantee FILE:holds", "ends in .py"),
         ("unused", "", "--system etcd --set version=“3.4.3”", "typographic quotes"),
         ("unused", "", "--name=‘night’", "typographic quotes"),
-        ("lock.py", "", "--store etcd --candidate 'python3 “lock.py”'", "typographic quotes"),
         ("APP.YAML", "\ufeffapiVersion: v1\r\nkind: Pod\r\n", "--system FILE", "a Kubernetes manifest"),
     ],
 )
 def test_a_mistake_that_is_hard_to_see_is_named(name: str, text: str, command: str, cause: str) -> None:
     assert cause in give(Sample("", "", f"run {command} {DRY}"), name, text.encode()).expect(254).stderr
+
+
+def test_typographic_quotes_around_a_file_in_a_command_are_named() -> None:
+    Path("lock.py").touch()
+    result = onethrone("run", "--store", "etcd", "--candidate", "python3 “lock.py”", "--lease-time", "5s", "--dry-run")
+    assert "typographic quotes" in result.expect(254).stderr
 
 
 def test_an_empty_line_is_only_accepted_at_the_end_of_a_history(monkeypatch: pytest.MonkeyPatch) -> None:
