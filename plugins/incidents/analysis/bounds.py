@@ -18,7 +18,7 @@ A claim is a line in which a server says that it is the leader, or names the lea
 5.  Times on two clocks are compared with the worst offset that fits the logs. An unlimited offset gives no bound.
 6.  A lease needs no quorum, and standbys may not log who holds it. So a candidate without a log may have held the
     lease during any long gap, unless several candidates had trouble with the lock service. A lease also outlives its
-    holder.
+    holder, for a time that no log states. So without a quorum, a follower's claim is no sign of life.
 7.  Nobody knows how much time passed while a clock stepped back. So a gap with such a step has no upper bound.
 """
 
@@ -225,7 +225,8 @@ def _signs_of_life(reports: GapReports, clues: list[Clue], imported: Imported) -
         yield Moment(gap.clocks[0], gap.since)
         return
     is_logged = old.op != reports.first.op  # else `since` may be only where the logs begin
-    signs = [Moment(old.seen_by, old.since)] if is_logged else []
+    is_hearsay = old.seen_by != old.host
+    signs = [Moment(old.seen_by, old.since)] if is_logged and (imported.has_quorum or not is_hearsay) else []
     elected = old.since if is_logged or reports.earliest >= 0 else -sys.maxsize
     server = imported.servers.get(old.host)
     timeouts = _timeouts(reports, clues)
@@ -246,11 +247,9 @@ def _signs_of_life(reports: GapReports, clues: list[Clue], imported: Imported) -
         signs += [
             Moment(old.host, clue.time - _ns(clue.duration_s)) for clue in _silent_follower_clues(reports, clues)[:1]
         ]
-    if old.seen_by != old.host:  # a lock outlives its holder, so the holder's own log is better evidence
+    if is_hearsay and imported.has_quorum:  # other followers name whoever holds the lock, even if it is dead
         signs += [Moment(host, time) for host, time in old.followers.items()]
         signs += [Moment(s.host, s.contact_at) for s in (reports.first, *reports.departures.values()) if s.contact_at]
-        if not (imported.has_quorum or reports.first.contact_at):  # a standby that waited longer saw it renew
-            signs = [sign for sign in signs if sign.time < gap.since - LEASE_NS * 4 // 3]
     renewals = [clue for clue in clues if clue.host == old.host and _is_lock_service_problem(clue)]
     # The leader's last lines may have been written late, so only failures up to the start of the gap count.
     cutoff = gap.since + 1 if is_logged else gap.since

@@ -19,7 +19,7 @@ CLAUSES: dict[Cause, str] = {
     "store-lost": "{old} lost contact with the lock service",
     "store-slow": "{old}'s request to the lock service timed out",
     "store-error": "{old} got an error from the lock service",
-    "lock-lost": "the lock service reported that {old} no longer held the lock",
+    "lock-lost": "{old} believed that it no longer held the lock",
     "lost-quorum": "{old} lost its quorum",
     "deposed": "{old} stepped down after seeing a higher {epoch}",
     "resigned": "{old} stepped down",

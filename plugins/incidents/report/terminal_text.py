@@ -195,10 +195,7 @@ def _leader_lines(view: IncidentView) -> Iterator[str]:
     changes = view.changes
     yield from _change_lines(view)
     if any(gap.old_leader and gap.began_earlier and not gap.is_routine for gap in view.incident.gaps):
-        yield (
-            "A leaderless period is measured from the first log line that shows it. The leader may have failed up to "
-            "one timeout earlier."
-        )
+        yield "A leaderless period is measured from the first sign of it. The leader may have failed earlier."
     if changes.total > len(changes.rows):
         yield (
             f"These are the {len(changes.rows)} longest of {thousands(changes.total)} leaderless periods. "

@@ -173,10 +173,7 @@ def _table(
         f"The logs show no {leader} and no election. They may cover only a quiet period, so try importing a longer "
         "time range."
     )
-    footnote = (
-        f"A leaderless period is measured from the first log line that shows it. If the old {leader} logged nothing, "
-        "it may have failed earlier, by up to the system's timeout."
-    )
+    footnote = f"A leaderless period is measured from the first sign of it. The old {leader} may have failed earlier."
     return ChangeTable(
         "Leadership history",
         "leaderless period",
@@ -230,12 +227,12 @@ def _quotes(gap: LeaderGap, wording: Wording, clock: WallClock) -> list[Quote]:
 
 
 def _how_it_led(leader: Leader, run: RunOp, clock: WallClock) -> list[str]:
-    """Returns a list with at most one note: how long the server led, and which follower's log says so."""
+    """Returns a list with at most one note: how long the server led, or else which follower's log names it."""
+    if leader.seen_by != leader.host:  # a follower goes on naming a leader that has failed
+        return [f"according to {visible(leader.seen_by)}"]
     length = "until the end of the logs" if leader.until is None else f"for {duration(leader.until - leader.since)}"
     length = f"until at least {clock.time(leader.until)}" if leader.ends_unseen and leader.until is not None else length
-    witness = "" if leader.seen_by == leader.host else f"according to {visible(leader.seen_by)}"
-    text = ", ".join(filter(None, [length if run.standing_leader else "", witness]))
-    return [text] if text else []
+    return [length] if run.standing_leader else []
 
 
 def _uncertainty(gap: LeaderGap, imported: Imported) -> str:

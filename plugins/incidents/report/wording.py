@@ -161,6 +161,7 @@ class Wording:
             return self._group_sentence(failed.group, f"a failover failed at {self._clock.second(failed.time)}")
         if lost := next((own for own in reversed(incident.leaders) if own.ends_unseen), None):
             seen = f"{self.leader(lost)} was still {leader} at {self._clock.second(lost.until or 0)}"
+            seen = seen if lost.seen_by == lost.host else self._named(lost)
             return self._group_sentence(lost.group, f"{seen}; the logs do not show who was {leader} after that")
         groups, at = len({own.group for own in incident.leaders}), self._clock.second(last.since)
         if groups < len(incident.leaders):
@@ -173,9 +174,16 @@ class Wording:
             )
         if incident.is_about_primaries and all(total.first.kind != "primary-back" for total in incident.symptoms):
             return self._group_sentence(last.group, f"the {leader}, {last.host}, was never reported down")
+        if last.seen_by != last.host:
+            return self._group_sentence(last.group, f"{self._named(last)}; Onethrone found no other {leader}")
         return self._group_sentence(
-            last.group, f"{self.leader(last)} is the only {leader} in the logs, first seen at {at}"
+            last.group, f"{self.leader(last)} is the only {leader} that Onethrone found, first seen at {at}"
         )
+
+    def _named(self, leader: Leader) -> str:
+        """Returns a clause about a leader that only a follower's log shows. That leader may already have been dead."""
+        at = self._clock.second(leader.since)
+        return f"{leader.seen_by} named {self.leader(leader)} as {self._words.leader} at {at}"
 
     def _gap_headline(self, gap: LeaderGap) -> str:
         """Returns the headline's clause about a gap, according to how the gap began and ended."""

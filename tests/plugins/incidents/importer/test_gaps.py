@@ -82,7 +82,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     "out of touch": (etcd("a", "0 follows c 7; 60 votes b 8; 90 follows b 9"), "an unknown time", [(0, 90)]),
     "unknown wording, last": (
         sample("nats-no-meta-leader", lines=slice(2)) + "[31] 2031/05/14 09:30:00.000000 [WRN] We have no leader\n",
-        "was still leader at 09:00:01; the logs do not show who was leader after that",
+        "bus-0 named bus-1 as leader at 09:00:01; the logs do not show who was leader after that",
         [],
     ),
     "follows nobody": (
@@ -104,7 +104,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         "Connections to bus-1 were closed",
         [(12, None)],
     ),
-    "contact": (sample("patroni-2.1-replica"), "pg-a was still primary at 22:01:30", [(0, 3.6)]),
+    "contact": (sample("patroni-2.1-replica"), "pg-a had lost leadership by 22:01:33", [(0, None)]),
     "remembered": (sample("kafka4-pre-vote"), "at 10:20:00; server-0 took over after at least 9.0 s", [(9, 9.3)]),
     "grep, two elections": (
         sample("zk-control", "LOOKING$|LEADING$|quorum of"),

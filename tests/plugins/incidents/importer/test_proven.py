@@ -196,3 +196,63 @@ def test_another_encoding_is_refused_with_its_cause(tmp_path: Path, encoding: st
     (tmp_path / "s.log").write_text(switches(2), encoding=encoding)
     with pytest.raises(UsageError, match=cause):
         import_paths(tmp_path, tmp_path / "s.log")
+
+
+FOLLOWS = "no action. I am (b), a secondary, and following a leader (a)"
+PROMOTES = "promoted self to leader by acquiring session lock"
+KLOG = "I0609 {}.000000       1 leaderelection.go:250] {}"
+HELD = "lock is held by a_5f3a81c2 and has not yet expired"
+REDIS = "3:S 09 Jun 2031 {}.000 * {}"
+NATS = "[7] 2031/06/09 {}.000000 [INF] {}"
+BELIEFS = {
+    "Patroni": log(PATRONI, f"10:00:00 {FOLLOWS}", f"10:00:10 {FOLLOWS}", f"10:00:12 {PROMOTES}"),
+    "Patroni 1": log(
+        PATRONI,
+        "10:00:00 Lock owner: a; I am b",
+        "10:00:00 no action.  i am a secondary and i am following a leader",
+        f"10:00:02 {PROMOTES}",
+    ),
+    "a long lease": log(
+        KLOG,
+        "10:00:00 attempting to acquire leader lease ns/one...",
+        f"10:00:01 {HELD}",
+        "10:00:01 failed to acquire lease ns/one",
+        "10:02:00 successfully acquired lease ns/one",
+    ),
+    "Redis Cluster": log(
+        REDIS,
+        f"10:00:00 Configuration change detected. Reconfiguring myself as a replica of {'a' * 40}",
+        "10:01:00 Starting a failover election for epoch 7.",
+        "10:01:01 Failover election won: I'm the new master.",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", BELIEFS)
+def test_a_follower_without_a_quorum_does_not_prove_its_leader_alive(tmp_path: Path, name: str) -> None:
+    summary = imported(tmp_path, b=BELIEFS[name])
+    (gap,) = (gap for gap in summary.incident.gaps if gap.old_leader)
+    assert (gap.last_seen, gap.at_most_ns) == (None, None)
+    assert not re.search(r"was still|at most|, for \d|until at least", summary.text + summary.details)
+
+
+def test_a_follower_does_not_show_how_long_its_leader_led(tmp_path: Path) -> None:
+    summary = imported(tmp_path, b=log(PATRONI, f"10:00:00 {FOLLOWS}", "10:00:20 something else"))
+    assert summary.headline.startswith("b named a as primary at 10:00:00")
+    assert "  10:00:00.000  a, according to b\n" in summary.details
+
+
+def test_the_end_of_a_followers_log_is_no_sign_of_its_leader(tmp_path: Path) -> None:
+    b = log(PATRONI, f"10:00:00 {FOLLOWS}", "10:00:20 something else")
+    summary = imported(tmp_path, b=b, c=log(PATRONI, "10:09:00 Error communicating with DCS"))
+    assert "was still" not in summary.text
+
+
+def test_a_failure_to_take_the_lock_is_no_answer_of_the_lock_service(tmp_path: Path) -> None:
+    lines = "10:00:00 demoted self after trying and failing to obtain lock", "10:00:01 Lock owner: a; I am a"
+    assert [gap.cause for gap in imported(tmp_path, a=log(PATRONI, *lines)).incident.gaps] == ["resigned"]
+
+
+def test_a_lost_lock_is_the_belief_of_its_holder(tmp_path: Path) -> None:
+    summary = imported(tmp_path, a=log(PATRONI, f"10:00:00 {LEADS}", f"10:00:05 {DEMOTES}"))
+    assert "a believed that it no longer held the lock" in summary.text

@@ -100,7 +100,7 @@ CASES: dict[str, tuple[str, str, str, list[str]]] = {
         "no leader from 10:05:00|stopped being leader",
         [],
     ),
-    "an old request fails": (CONSUL_FOLLOWER, f"00:05 {NO_LEADER}", "oak is the only leader", []),
+    "an old request fails": (CONSUL_FOLLOWER, f"00:05 {NO_LEADER}", "named oak as leader .* no other leader", []),
     "a service's disk is full": (
         CONSUL,
         '05:00 agent: Check is now warning: check=disk output="No space left on device"',

@@ -139,7 +139,7 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost leadership at 10:05:00; it was reelected"),
         (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the end of the logs."),
         ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the end of the logs."),
-        (LED, "a (term 7) is the only leader in the logs, first seen at 10:00:00."),
+        (LED, "a (term 7) is the only leader that Onethrone found, first seen at 10:00:00."),
         ("0 a starts", "The logs show no confirmed leader."),
         (LED + "180000 a deposed; 180001 b leads 8", "a lost leadership at Mar 6 12:00:00; b took over after 1.0 s."),
         # The beginning of an excerpt, a start and a shutdown do not hide a short loss, unless they are long.
