@@ -74,6 +74,7 @@ class IncidentView(NamedTuple):
     group: str | None
     """The group of that gap."""
     longest: LeaderGap | None
+    """That gap, if it was an outage of the whole cluster."""
     length: str
     bounds: str
     """The lower and upper bounds of the main gap's length, as far as they add to `length`."""
@@ -106,6 +107,7 @@ def incident_view(
     server, has_lock = SERVER_WORDS.get(imported.system, "server"), imported.system in LOCK_SYSTEMS
     wording = Wording(incident, run.words, clock, hosts, server=server, has_lock=has_lock)
     gap = notable_gap(incident)
+    is_opinion = gap is not None and (gap.is_partial or (incident.is_about_primaries and not gap.is_failover))
     headline = wording.headline()
     flapping = [text for burst in incident.flapping[:rows_max] if (text := wording.flapping(burst)) != headline]
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
@@ -126,7 +128,7 @@ def incident_view(
         flapping,
         _explanation(gap, incident, wording) if gap else NO_EXPLANATION,
         gap.group if gap else None,
-        gap if gap and not (gap.is_routine or gap.is_overlap) else None,
+        gap if gap and not (gap.is_routine or gap.is_overlap or is_opinion) else None,
         gap_length(gap, SIGNS) if gap else "",
         gap_bounds(gap) if gap else "",
         _table(incident, flapping, wording, run, clock, rows_max),

@@ -157,8 +157,8 @@ class Wording:
     def _leaders_headline(self) -> str:
         """Returns the headline for logs that show leaders but no notable gap."""
         incident, leader, last = self._incident, self._words.leader, self._incident.leaders[-1]
-        if failed := next((total.first for total in incident.symptoms if total.first.kind == "failover-failed"), None):
-            return self._group_sentence(failed.group, f"a failover failed at {self._clock.second(failed.time)}")
+        if failed := self._failed_failovers():
+            return failed
         if lost := next((own for own in reversed(incident.leaders) if own.ends_unseen), None):
             seen = f"{self.leader(lost)} was still {leader} at {self._clock.second(lost.until or 0)}"
             seen = seen if lost.seen_by == lost.host else self._named(lost)
@@ -179,6 +179,17 @@ class Wording:
         return self._group_sentence(
             last.group, f"{self.leader(last)} is the only {leader} that Onethrone found, first seen at {at}"
         )
+
+    def _failed_failovers(self) -> str:
+        """Returns a sentence about the failovers that failed, or "" if there are none or the main gap counts them."""
+        totals = [total for total in self._incident.symptoms if total.first.kind == "failover-failed"]
+        count, gap = sum(total.count for total in totals), notable_gap(self._incident)
+        if count == (gap.failed_elections if gap else 0) or not totals:
+            return ""
+        first, at = totals[0].first, self._clock.second(totals[0].first.time)
+        if count > 1:
+            return f"{count} failovers failed, the first at {at}."
+        return self._group_sentence(first.group, f"a failover failed at {at}")
 
     def _named(self, leader: Leader) -> str:
         """Returns a clause about a leader that only a follower's log shows. That leader may already have been dead."""
@@ -211,7 +222,8 @@ class Wording:
         who = self._who_had_none(gap)
         successors = (own for own in self._incident.leaders if own.group == gap.group and own.since > gap.until)
         if later := next(successors, None):
-            lost = f"{gap.old_leader} lost leadership" if gap.old_leader and not gap.is_partial else who
+            is_opinion = gap.is_partial or self._incident.is_about_primaries
+            lost = f"{gap.old_leader} lost leadership" if gap.old_leader and not is_opinion else who
             outage = "" if gap.figure_ns is None else f", and the outage lasted {length}"
             return f"{lost} at {at}{outage}; {self._successor(gap, later.host, later.since)}"
         is_end = not (gap.length_ns or gap.is_partial or self._incident.is_about_primaries)
@@ -222,8 +234,10 @@ class Wording:
 
     def _who_had_none(self, gap: LeaderGap) -> str:
         """Returns a clause that says who had no leader: some servers, or the whole cluster."""
-        leader = self._words.leader
-        return f"{join_with_and(gap.seen_by[:3])} had no {leader}" if gap.is_partial else f"there was no {leader}"
+        leader, who = self._words.leader, join_with_and(gap.seen_by[:3])
+        if self._incident.is_about_primaries:  # a watcher may have missed a failover, and still watch the old primary
+            return f"{who} considered {gap.old_leader} down"
+        return f"{who} had no {leader}" if gap.is_partial else f"there was no {leader}"
 
     def _successor(self, gap: LeaderGap, host: str, time: int) -> str:
         """Returns a clause about the server that led by this time, after a gap. It may be the old leader."""
@@ -246,8 +260,10 @@ class Wording:
             text = f"{gap.new_leader} replaced {gap.old_leader}"
         elif gap.old_leader in gap.seen_by and gap.figure_ns is None and not note:
             text = f"{gap.old_leader} stopped being {self._words.leader}"
+        elif self._incident.is_about_primaries and not gap.is_failover:
+            text = f"{self._who_had_none(gap)} for {gap_length(gap)}"
         else:
-            is_own_view = gap.is_partial or gap.figure_ns is None
+            is_own_view = gap.is_partial or gap.figure_ns is None or (len(gap.seen_by) == 1 and not gap.old_leader)
             who = f"{join_with_and(gap.seen_by[:3])} had " if is_own_view and gap.seen_by else ""
             text = f"{who}no leader for {gap_length(gap)}"
         return visible(f"{text} {note}." if note and not gap.is_overlap else f"{text}.")
@@ -286,8 +302,8 @@ class Wording:
             f"This summary may be incomplete: Onethrone could not interpret {plural(unclear, 'line')} about the "
             f"{self._words.leader}."
         )
-        failed = sum(total.count for total in self._incident.symptoms if total.first.kind == "failover-failed")
-        wins = f"{plural(failed, 'failover')} failed." if failed else wins
+        if self._failed_failovers() not in ("", self.headline()):
+            wins = self._failed_failovers()
         return visible(" ".join(filter(None, [*self.other_facts(), self._losses(), wins, caveat if unclear else ""])))
 
     def other_facts(self) -> list[str]:
@@ -319,7 +335,7 @@ class Wording:
                 losses[clue.host].append(clue)
         sentences = []
         for host, clues in list(losses.items())[:NAMED_MAX]:
-            peers = list(dict.fromkeys(str(clue.peer or clue.peer_name) for clue in clues))
+            peers = list({clue.peer or clue.peer_name: _peer_of(clue) for clue in clues}.values())
             names = peers if len(peers) <= NAMED_MAX else [*peers[:NAMED_MAX], f"{len(peers) - NAMED_MAX} more"]
             sentences.append(
                 f"{host} could not reach {self._server}{'s' if len(peers) > 1 else ''} {join_with_and(names)}, "
@@ -356,10 +372,11 @@ class Wording:
         total = f", {'' if is_exact else 'at least '}{duration(total_ns)} in total" if total_ns >= INSTANT_NS else ""
         groups = len({gap.group for gap in gaps})
         where = f", in {plural(groups, self._words.group)}" if groups > 1 else ""
+        source = f", according to the {self._server}s" if self._incident.is_about_primaries else ""
         if not is_measured:
             return f"Leadership was lost {len(gaps)} times{where}. The logs do not show for how long."
         return (
-            f"The logs show {len(gaps)} periods without a {leader}{where or total}. The longest began at "
+            f"The logs show {len(gaps)} periods without a {leader}{where or total}{source}. The longest began at "
             f"{self._clock.second(longest.since)} and lasted {gap_length(longest)}."
         )
 
@@ -399,7 +416,7 @@ class Wording:
     def _cause(self, gap: LeaderGap) -> Iterator[str]:
         """Yields the one sentence that states the cause of a gap."""
         words, clue = self._words, next(iter(gap.clues), Clue("A server", 0, 0, ""))
-        peer = clue.peer or clue.peer_name or "another server"
+        peer = _peer_of(clue) or "another server"
         if clue.kind == "fatal":
             yield f"{clue.host} crashed."
         elif clue.kind == "silence":
@@ -475,6 +492,14 @@ class Wording:
         if clue.logged is not None and self._clock.second(clue.logged) != self._clock.second(clue.time):
             text += f", logged at {self._clock.second(clue.logged)}"
         return visible(text)
+
+
+def _peer_of(clue: Clue) -> str:
+    """Returns the name of a clue's peer, or "". A port that the log reader only assumed is left out."""
+    name = clue.peer_name or ""
+    host, _, port = name.rpartition(":")
+    is_assumed = host and port.isdigit() and f"{host}:" in clue.line and name not in clue.line
+    return clue.peer or (host if is_assumed else name)
 
 
 def _duration_suffix(clue: Clue, bound: str = "") -> str:

@@ -28,7 +28,7 @@ const describeLeader = (t) => {
   if (names.length > 1) return `According to the logs, ${names.join(' and ')} each claim to be the ${leader}.`;
   if (names.length) return `According to the logs, ${names[0]} is the ${leader}.`;
   const isGap = run.outages.some(([a, b]) => a <= t && t <= b);
-  return isGap ? `According to the logs, there is no ${leader}.` : `The logs do not show who the ${leader} is.`;
+  return isGap ? `According to the logs, at least one server has no ${leader}.` : `The logs do not show who the ${leader} is.`;
 };
 
 /* Fills part of a lane: opaque with `text`, or translucent without. Returns false if the part is too narrow to draw. */

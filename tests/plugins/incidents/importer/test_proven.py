@@ -14,6 +14,7 @@ from onethrone.plugins.incidents.analysis.summarize import summarize_history
 from onethrone.plugins.incidents.analysis.summary_file import Incident
 from onethrone.plugins.incidents.importer import guess
 from onethrone.plugins.incidents.report.terminal_text import brief, render
+from onethrone.plugins.incidents.report.view import incident_view
 from tests.plugins.incidents.importer.logs import Import, import_paths, import_texts
 
 SENTINEL = "3:X 09 Jun 2031 {}.000 # {}"
@@ -256,3 +257,30 @@ def test_a_failure_to_take_the_lock_is_no_answer_of_the_lock_service(tmp_path: P
 def test_a_lost_lock_is_the_belief_of_its_holder(tmp_path: Path) -> None:
     summary = imported(tmp_path, a=log(PATRONI, f"10:00:00 {LEADS}", f"10:00:05 {DEMOTES}"))
     assert "a believed that it no longer held the lock" in summary.text
+
+
+@pytest.mark.parametrize("end", [[], [f"10:00:09 -sdown master m {A}"]], ids=["open", "back"])
+def test_a_primary_that_is_down_is_the_opinion_of_a_sentinel(tmp_path: Path, end: list[str]) -> None:
+    lines = f"10:00:00 +odown master m {A} #quorum 2/2", f"10:00:02 +try-failover master m {A}"
+    summary = imported(tmp_path, s=log(SENTINEL, *lines, *end), t=log(SENTINEL, f"10:00:01 +monitor master m {B}"))
+    assert summary.headline.startswith("s considered 192.0.2.1:6379 down")
+    assert not re.search(r"no (leader|primary) f", summary.text + summary.details)
+    view = incident_view(summary.result.folder, summary.result.verdict)
+    assert (view is not None, view and view.longest) == (True, None)
+
+
+def test_the_election_of_one_server_is_only_its_own_outage(tmp_path: Path) -> None:
+    lines = "10:00:00 Starting a failover election for epoch 7.", "10:00:01 Failover election won: I'm the new master."
+    assert "b had no leader for" in imported(tmp_path, b=log(REDIS, *lines)).details
+
+
+@pytest.mark.parametrize("first", [[], [f"09:59:59 +odown master m {A} #quorum 2/2"]], ids=["manual", "outage"])
+def test_a_failed_failover_is_told_once(tmp_path: Path, first: list[str]) -> None:
+    lines = f"10:00:00 +try-failover master m {A}", f"10:00:01 -failover-abort-no-good-slave master m {A}"
+    assert imported(tmp_path, s=log(SENTINEL, *first, *lines)).details.count("failover failed") == 1
+
+
+def test_a_peer_gets_no_port_that_its_lines_lack(tmp_path: Path) -> None:
+    lines = "10:00:00 192.0.2.7:50123 - rid:9 - Router connection closed: Write Error"
+    summary = imported(tmp_path, a=log(NATS, lines, "10:00:01 JetStream cluster no metadata leader"))
+    assert ("to 192.0.2.7 were closed" in summary.text, "6222" in summary.details) == (True, False)
