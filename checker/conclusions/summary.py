@@ -368,9 +368,9 @@ def _describe_import(result: Result, words: Vocabulary) -> str:
     """Returns the INCONCLUSIVE headline for imported logs, given the result of `unique-leader`."""
     epochs = result.stats.get("epochs", 0)
     if not (result.checked and epochs):
-        finding = f"no {words.leader} in the logs has a verifiable {words.epoch}, so nothing could be checked"
+        finding = f"Onethrone found no {words.leader} with a verifiable {words.epoch}, so nothing could be checked"
     elif result.valid is True:
-        finding = f"no {words.epoch} has two {words.leaders} in these logs ({epochs} checked)"
+        finding = f"Onethrone found no {words.epoch} with two {words.leaders} ({epochs} checked)"
     else:
         finding = f"it is unclear whether each {words.epoch} had only one {words.leader}"
     return f"INCONCLUSIVE: {finding}. Imported logs can never pass, because they do not show which faults were active."

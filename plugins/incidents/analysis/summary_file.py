@@ -114,6 +114,11 @@ class LeaderGap(LeaderChange):
         return None not in (self.old_leader, self.new_leader) and self.old_leader != self.new_leader
 
     @property
+    def is_one_view(self) -> bool:
+        """Whether only some servers are known to have had no leader, so that the cluster may have had one."""
+        return self.is_partial or (len(self.seen_by) == 1 and self.old_leader is None)
+
+    @property
     def weight_ns(self) -> int:
         """The length by which gaps are ranked: the lower bound if the gap is uncertain, else the displayed length."""
         return (self.at_least_ns if self.is_uncertain else self.figure_ns) or 0

@@ -400,7 +400,7 @@ class _Logs:
                     yield self._restart(host, stop, last, events[index : index + 20], version)
                 stop, version, is_misconfigured = None, event.detail or version, False
         if stop:
-            yield Absence(host, stop.at_s, None, "stop", "shut down and did not restart")
+            yield Absence(host, stop.at_s, None, "stop", "shut down")
 
     def _was_missed(self, host: str, start_s: float) -> bool:
         """Returns True if the host was already running before the start with which its log begins.
@@ -428,7 +428,7 @@ class _Logs:
             absence = Absence(host, stop.at_s, start.at_s, "stop", "shut down and restarted")
         else:
             since_s = self._first_missed_s(host, last.at_s, start.at_s)
-            absence = Absence(host, since_s, start.at_s, "kill", "restarted without a clean shutdown")
+            absence = Absence(host, since_s, start.at_s, "kill", "restarted, apparently without a clean shutdown")
         if any(event.kind == "no-data" and event.at_s <= start.at_s + NOTICE_S for event in new_life):
             absence.type, absence.evidence = "wipe", f"{absence.evidence}, without its data"
         elif version and start.detail not in (None, version):
@@ -465,9 +465,8 @@ class _Logs:
         host, since_s = gap.old_leader or "", gap.since / 1e9
         if self._incident.is_about_primaries:
             until_s = gap.until / 1e9 if gap.is_same_leadership else None
-            return Absence(
-                host, since_s, until_s, "kill", "stopped responding", ("pause", "partition"), is_uncertain=True
-            )
+            evidence = f"was reported down by {gap.seen_by[0]}"
+            return Absence(host, since_s, until_s, "kill", evidence, ("pause", "partition"), is_uncertain=True)
         if gap.cause == "transferred":
             return Absence(host, since_s, since_s + 1, "step-down", "transferred leadership to another server")
         if gap.clues and gap.clues[0].kind in ("silence", "lock-lost"):
@@ -483,7 +482,7 @@ class _Logs:
             absence.type = _NO_FAULT if gap.cause in ("unknown", "unresolved") else absence.type
             if gap.cause == "unreachable":
                 absence.evidence, absence.alternatives = (
-                    "lost contact with another server, and no line of its own says why",
+                    "lost contact with another server, for an unknown reason",
                     ("kill", "pause"),
                 )
             if gap.is_partial and absence.type == "partition":
@@ -536,9 +535,9 @@ class _Logs:
         """Returns the absence of a host that logged nothing: a kill if connections closed, else a partition."""
         back = (event.at_s for event in _between(self._about[host], since_s + NEAR_S) if event.kind == "peer-back")
         if was_closed:
-            evidence = "had its connections closed or refused, and no line of its own says why"
+            evidence = "had its connections closed or refused, for an unknown reason"
             return Absence(host, since_s, next(back, None), "kill", evidence, ("stop", "refuse"))
-        evidence = "stopped answering another server, and no line of its own says why"
+        evidence = "stopped answering another server, for an unknown reason"
         return Absence(host, since_s, next(back, None), "partition", evidence, ("pause", "host-kill"))
 
     def _absences_seen_by_peers(self, host: str) -> Iterator[Absence]:
@@ -599,7 +598,7 @@ class _Logs:
                 and is_long
                 and self._others_had_leader(event.at_s)
             ):
-                evidence = "lost contact with the leader while the other servers did not"
+                evidence = "lost contact with the leader, which the other servers seem to have kept"
                 kinds = {other.kind for other in _between(events, event.at_s - NOTICE_S, event.at_s + NEAR_S)}
                 is_shown = kinds.intersection(_TIMEOUTS) or (after and kinds.isdisjoint(_OTHER_REASONS))
                 if is_shown and kinds.isdisjoint(("peer-unresolved", "bad-certificate")):
@@ -644,9 +643,7 @@ def _paused_or_isolated(
     is_unclear = abs(alone_s - silent_s) < NEAR_S
     if silent_s <= max(alone_s, NEAR_S / 2):
         return Absence(host, since_s, back_s, "partition", _ISOLATED, ("pause",) if is_unclear else ())
-    evidence = (
-        f"logged nothing for {durations.text(silent_s)} after the other servers lost contact with it, and then resumed"
-    )
+    evidence = f"seems to have stalled for {durations.text(silent_s)} after the other servers lost contact with it"
     return Absence(host, since_s, awake_s, "pause", evidence, ("partition",) if is_unclear else ())
 
 
@@ -769,11 +766,11 @@ def _explanation(absence: Absence) -> str:
     """Returns the comment that tells the user why a fault was guessed."""
     text = f"{absence.host}{', the leader,' if absence.led else ''} {absence.evidence}."
     if absence.until_s is None and absence.type != "remove-member":
-        text += " The logs do not show it coming back."
+        text += " Onethrone found no sign of it coming back."
     elif (absence.until_s or 0) - absence.since_s > LENGTH_MAX_S:
         text += f" It was unavailable for {durations.text(absence.end_s - absence.since_s)}."
     if absence.alternatives:
-        text += f" The logs would look the same with a {' or '.join(absence.alternatives)} fault."
+        text += f" A {' or '.join(absence.alternatives)} fault can cause the same symptoms."
     if absence.stands_in_for:
         text += f' The logs suggest type = "{absence.stands_in_for}", but this plan cannot inject that fault type.'
         text += " The closest supported fault is used instead."
@@ -842,7 +839,7 @@ def _plan(run: RunOp) -> tuple[Plan | None, str]:
     plan = Plan(system=system, hosts=hosts, nemesis=NemesisPlan(schedule=GUESS_NAME))
     remark = "plan.toml uses Onethrone's default settings for the system, such as timeouts. Replace them with yours."
     if not version:
-        return plan, f"The logs do not say which version was running. {remark}"
+        return plan, f"Onethrone could not tell which version was running. {remark}"
     settings = registry.with_version(None, system, version) if registry.has_releases(system) else None
     if settings is None or settings.problems() or not oldest_releases.supported(registry.load(system), [version]):
         return plan, f"{title} {version} cannot be downloaded, so the plan uses the default version. {remark}"

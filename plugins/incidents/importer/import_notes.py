@@ -54,18 +54,19 @@ def _nothing_understood(splitter: LogSplitter, formats: Sequence[LogFormat], par
     where = facts.file.path + (" and the other logs" if len(splitter.files) > 1 else "")
     sample = f"; the first line is {facts.sample!r}" if facts.sample else ""
     if parts:
-        problem = f"this is a log from {parts[0].log_format.title}, but it has no lines about leader election"
+        title = parts[0].log_format.title
+        problem = f"this is a log from {title}, but Onethrone recognized no lines about leader election"
         return UsageError(
             problem,
             where=where,
-            remedy="Import logs that cover the time of the incident and were written at log level info.",
+            remedy="Import more of the log around the incident, written at log level info.",
         )
     if splitter.undated.total() and not splitter.parts:
         remedy = (
             "Remove any prefix before the timestamps, or collect the log again with timestamps, for example with "
             "`docker logs --timestamps`."
         )
-        return UsageError(f"no line starts with a timestamp{sample}", where=where, remedy=remedy)
+        return UsageError(f"no line starts with a timestamp in a known format{sample}", where=where, remedy=remedy)
     systems = formats[0].title if len(formats) == 1 else "any supported system"
     known = (
         "" if len(formats) == 1 else f"The supported systems are {join_with_and([known.name for known in formats])}. "

@@ -7,7 +7,7 @@ from onethrone.harness.report.changes.record import Cause
 CLAUSES: dict[Cause, str] = {
     "start": "the servers were starting",
     "stopped": "{old} was shut down",
-    "crashed": "{old} crashed or was killed: the next entry in its log is a restart",
+    "crashed": "{old} crashed or was killed: it restarted, and Onethrone found no shutdown before that",
     "paused": "{old} stalled{stall}",
     "disk-slow": "{witness} was blocked on disk I/O{stall}",
     "disk-full": "{witness} could not write: its disk was full",
@@ -27,6 +27,6 @@ CLAUSES: dict[Cause, str] = {
     "unresolved": "{witness} could not resolve the address of {peer}",
     "silent": "{old} did not respond in time",
     "unreachable": "{witness} lost contact with {old}",
-    "unknown": "{witness} stopped following {old}, but the logs do not say why",
+    "unknown": "{witness} stopped following {old}, but Onethrone could not tell why",
 }
 """`old` is the old leader, and `witness` is the server that logged the evidence about its `peer`."""

@@ -131,7 +131,8 @@ def compare(
     counts = [max(0, len(steps) - 1) for steps in (before, now)]
     changed = f"{plural(counts[0], f'{words.leader} change')}"
     if not before or not now:
-        sentence = f"There is nothing to compare: {'this run' if before else 'the incident'} shows no {words.leader}."
+        where = "this run" if before else "the incident"
+        sentence = f"There is nothing to compare: Onethrone found no {words.leader} in {where}."
         return SequenceComparison(before, now, False, sentence)
     differences = [] if counts[0] == counts[1] else [f"The incident had {changed}, but this run had {counts[1]}."]
     for number, (old, new) in enumerate(zip(pairwise(before), pairwise(now), strict=False), 1):
@@ -150,7 +151,7 @@ def compare(
             before,
             now,
             False,
-            f"There is nothing to compare: the {words.leader} did not change in the incident or in this run.",
+            f"There is nothing to compare: Onethrone found no {words.leader} change in the incident or in this run.",
         )
     sentence = (
         f"This run matches the incident: both had {changed}, with the same cause and an outage of similar length."
@@ -168,7 +169,7 @@ def _cause_and_length(
 ) -> Iterator[str]:
     """Yields one clause if the incident's gap and the run's change differ in cause, and one for length."""
     if not isinstance(gap, LeaderGap) or change is None:
-        yield "the incident's logs show no leaderless period"
+        yield "Onethrone found no leaderless period in the incident"
         return
     blamed = next((fault for fault in faults if fault.id == change.fault), None)
     fault_type = blamed.type if blamed else ""
@@ -179,7 +180,7 @@ def _cause_and_length(
         alike = _ALIKE["store-lost"]  # the line is the same however the lock service failed
     if causes.intersection(alike) <= set(_DEAD if gap.kept_running else ()):
         cause = f"{change.cause}{f' ({fault_type})' if fault_type else ''}"
-        theirs = "is not shown in the logs" if gap.cause == "unknown" else f"was {gap.cause}"
+        theirs = "is unknown" if gap.cause == "unknown" else f"was {gap.cause}"
         yield visible(f"the incident's cause {theirs}, while this run's cause was {cause}")
     is_open = gap.new_leader is None and not gap.has_unnamed_successor
     (least_ns, most_ns), length_ns = _likely_ns(gap), max(change.length_ns, BRIEF_NS)
@@ -220,7 +221,7 @@ def _steps(changes: Sequence[LeaderChange], words: Vocabulary) -> Iterator[Leade
             if not position and change.old_leader is None and change.length_ns < EXCERPT_NS and len(changes) > 1:
                 change = replace(change, cause="start")  # noqa: PLW2901 - the election with which the logs begin
         if change.cause != "start" and not position:
-            yield LeaderStep(change.old_leader, visible(change.old_leader or "not in the logs"), "")
+            yield LeaderStep(change.old_leader, visible(change.old_leader or "unknown"), "")
         epoch = "" if change.epoch is None else f", {words.epoch} {change.epoch}"
         fault = f" ({change.fault})" if change.fault else ""
         why = "" if change.cause == "start" else f"{change.cause.replace('-', ' ')}{fault}, {length}"

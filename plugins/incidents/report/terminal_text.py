@@ -20,7 +20,7 @@ from onethrone.plugins.incidents.report.wording import EXCERPT_NS, QUOTE_MAX, no
 ROWS_MAX = 16
 BRIEF_MAX = 3
 """Maximum number of additional gaps, and of lines of evidence, in the brief text."""
-NO_GUESS = "No schedule was guessed, because the logs show no fault that Onethrone can inject."
+NO_GUESS = "No schedule was guessed, because Onethrone found no fault that it can inject."
 _SERIOUS = {"disk-full", "disk-failed", "fatal", "failure", "slow-disk", "bad-certificate", "peer-unresolved"}
 _SERIOUS |= {"store-denied", "store-error", "store-lost", "lock-lost", "resigns", "failover-failed"}
 """The symptoms that the brief text shows even if no gap is near."""

@@ -26,12 +26,13 @@ from onethrone.plugins.incidents.report.wording import SIGNS, Wording, gap_bound
 
 MARGIN_NS = 1_000_000_000
 _SKIP_REASONS = {
+    "not about elections": "not recognized",
     "unreadable": "unparsable",
     "without a time": "without a timestamp",
     "repeated": "duplicated",
     "about a leader, but not understood": "about leadership but not recognized",
     "added by the collector": "added by the log collector",
-    "of no known system": "from an unsupported system",
+    "of no known system": "not recognized",
 }
 """How to show the keys of `ImportedFile.skipped`. The keys are stored in histories, so they cannot be reworded."""
 
@@ -107,7 +108,7 @@ def incident_view(
     server, has_lock = SERVER_WORDS.get(imported.system, "server"), imported.system in LOCK_SYSTEMS
     wording = Wording(incident, run.words, clock, hosts, server=server, has_lock=has_lock)
     gap = notable_gap(incident)
-    is_opinion = gap is not None and (gap.is_partial or (incident.is_about_primaries and not gap.is_failover))
+    is_opinion = gap is not None and (gap.is_one_view or (incident.is_about_primaries and not gap.is_failover))
     headline = wording.headline()
     flapping = [text for burst in incident.flapping[:rows_max] if (text := wording.flapping(burst)) != headline]
     first = clock.second(0) if clock.has_days else f"{clock.date} {clock.second(0)}"
@@ -172,8 +173,8 @@ def _table(
         return row
 
     quiet = (
-        f"The logs show no {leader} and no election. They may cover only a quiet period, so try importing a longer "
-        "time range."
+        f"Onethrone found no {leader} and no election. The logs may cover only a quiet period, so try importing a "
+        "longer time range."
     )
     footnote = f"A leaderless period is measured from the first sign of it. The old {leader} may have failed earlier."
     return ChangeTable(
@@ -183,7 +184,7 @@ def _table(
         ["Guessed cause", "Duration", f"Next {leader}"],
         [row(change) for change in most_important(changes, importance, rows_max)],
         len(changes),
-        no_cause=f"The logs show no leaderless period before this {leader}.",
+        no_cause=f"Onethrone found no leaderless period before this {leader}.",
         footnote=footnote if incident.gaps else "",
         group_heading=run.words.group.capitalize() if len(incident.labels) > 1 else "",
         file=FILE_NAME,
@@ -197,13 +198,13 @@ def _with_gap(row: ChangeRow, gap: LeaderGap, wording: Wording, run: RunOp, cloc
     if gap.new_leader:
         leader, notes = visible(gap.new_leader), [f"remains {run.words.leader}"]
     elif gap.has_unnamed_successor:
-        leader, notes = "a server that the logs do not name", []
+        leader, notes = "an unidentified server", []
     else:
-        leader, notes = "", ["as far as the logs show" if gap.fades_out else "until the end of the logs"]
+        leader, notes = "", ["no recovery found"]
     bounds = "" if gap.is_routine or not gap_bounds(gap) else f"({gap_bounds(gap)})"
     length = DurationCell(gap_length(gap), " ".join(filter(None, [_uncertainty(gap, imported), bounds])))
     if gap.is_overlap:
-        length = DurationCell("none shown", "(possible overlap)")
+        length = DurationCell("none found", "(possible overlap)")
     return row._replace(
         why=wording.cause(gap), quotes=_quotes(gap, wording, clock), durations=[length], leader=leader, notes=notes
     )
@@ -232,7 +233,7 @@ def _how_it_led(leader: Leader, run: RunOp, clock: WallClock) -> list[str]:
     """Returns a list with at most one note: how long the server led, or else which follower's log names it."""
     if leader.seen_by != leader.host:  # a follower goes on naming a leader that has failed
         return [f"according to {visible(leader.seen_by)}"]
-    length = "until the end of the logs" if leader.until is None else f"for {duration(leader.until - leader.since)}"
+    length = "no later change found" if leader.until is None else f"for {duration(leader.until - leader.since)}"
     length = f"until at least {clock.time(leader.until)}" if leader.ends_unseen and leader.until is not None else length
     return [length] if run.standing_leader else []
 

@@ -1,4 +1,8 @@
-"""Writes the sentences about an incident. They say what the logs show, presume no fault, and are safe to print."""
+"""Writes the sentences about an incident. They say what the logs show, presume no fault, and are safe to print.
+
+Any line may say more than its reader understood. So a sentence never says what the logs lack, only what Onethrone did
+not find.
+"""
 
 from __future__ import annotations
 
@@ -140,7 +144,7 @@ class Wording:
             quote = visible(shorten(last.first.line, QUOTE_MAX))
             return self._group_sentence(None, f'{seen}; only a {leader} logs lines such as "{quote}"')
         if not incident.leaders:
-            return f"The logs show no confirmed {leader}."
+            return f"Onethrone found no confirmed {leader}."
         return self._leaders_headline()
 
     def unfinished_transfer(self) -> str:
@@ -151,7 +155,7 @@ class Wording:
         what = "a manual failover" if self._incident.is_about_primaries else "a leadership transfer"
         if target := next(filter(None, (clue.peer or clue.peer_name for clue in reversed(clues))), None):
             what += f" to {target}"
-        clause = f"{what} began at {self._clock.second(clues[0].time)}, but the logs end without showing it finish"
+        clause = f"{what} began at {self._clock.second(clues[0].time)}, but Onethrone found no sign that it finished"
         return self._group_sentence(clues[0].group, clause)
 
     def _leaders_headline(self) -> str:
@@ -162,23 +166,22 @@ class Wording:
         if lost := next((own for own in reversed(incident.leaders) if own.ends_unseen), None):
             seen = f"{self.leader(lost)} was still {leader} at {self._clock.second(lost.until or 0)}"
             seen = seen if lost.seen_by == lost.host else self._named(lost)
-            return self._group_sentence(lost.group, f"{seen}; the logs do not show who was {leader} after that")
+            return self._group_sentence(lost.group, f"{seen}; Onethrone could not tell who was {leader} after that")
         groups, at = len({own.group for own in incident.leaders}), self._clock.second(last.since)
         if groups < len(incident.leaders):
-            clause = f"the logs name {plural(len(incident.leaders), leader, self._words.leaders)}"
+            clause = f"Onethrone found {plural(len(incident.leaders), leader, self._words.leaders)}"
             return self._group_sentence(last.group, f"{clause}; the last is {self.leader(last)}, first seen at {at}")
         # A follower also names its leader when it reconnects, so a leader's first line need not be its election.
         if groups > 1:
-            return (
-                f"The logs name one {leader} for each of the {plural(groups, self._words.group)}, and show no failover."
-            )
+            return f"Onethrone found one {leader} for each of {plural(groups, self._words.group)}, and no failover."
         if incident.is_about_primaries and all(total.first.kind != "primary-back" for total in incident.symptoms):
-            return self._group_sentence(last.group, f"the {leader}, {last.host}, was never reported down")
+            return self._group_sentence(
+                last.group, f"Onethrone found no report that the {leader}, {last.host}, was down"
+            )
+        clause = f"{self.leader(last)} is the only {leader} that Onethrone found, first seen at {at}"
         if last.seen_by != last.host:
-            return self._group_sentence(last.group, f"{self._named(last)}; Onethrone found no other {leader}")
-        return self._group_sentence(
-            last.group, f"{self.leader(last)} is the only {leader} that Onethrone found, first seen at {at}"
-        )
+            clause = f"{self._named(last)}; Onethrone found no other {leader}"
+        return self._group_sentence(last.group, clause)
 
     def _failed_failovers(self) -> str:
         """Returns a sentence about the failovers that failed, or "" if there are none or the main gap counts them."""
@@ -204,14 +207,14 @@ class Wording:
         if gap.began_unseen and gap.last_seen is not None:
             seen = f"{gap.old_leader} was still {leader} at {self._clock.second(gap.last_seen)}"
             if gap.new_leader is None:
-                return f"{seen}, and the logs show no successor"
+                return f"{seen}, and Onethrone found no successor"
             wait = "" if gap.figure_ns is None else f", after {length} without a {leader}"
             return f"{seen}; {self._successor(gap, gap.new_leader, gap.until)}{wait}"
         if gap.has_unnamed_successor or gap.is_same_leadership:
             sequel = (
                 f"then {gap.new_leader} continued as {leader}"
                 if gap.new_leader
-                else f"the logs do not name the next {leader}"
+                else f"Onethrone could not identify the next {leader}"
             )
             return f"{self._who_had_none(gap)} for {length}, starting at {at}; {sequel}"
         return self._failover_headline(gap) if gap.new_leader else self._open_gap_headline(gap)
@@ -228,9 +231,9 @@ class Wording:
             return f"{lost} at {at}{outage}; {self._successor(gap, later.host, later.since)}"
         is_end = not (gap.length_ns or gap.is_partial or self._incident.is_about_primaries)
         if gap.old_leader and (gap.cause == "stopped" or is_end or gap.seen_by == [gap.old_leader]):
-            return f"{gap.old_leader} stopped being {leader} at {at}, and the logs show no successor"
-        faded = f"{who} for {length}, starting at {at}; the logs do not show how the outage ended"
-        return faded if gap.fades_out else f"{who} from {at} until the end of the logs"
+            return f"{gap.old_leader} stopped being {leader} at {at}, and Onethrone found no successor"
+        when = f"for {length}, starting at {at}" if gap.fades_out else f"from {at}"
+        return f"{who} {when}; Onethrone found no sign of a recovery"
 
     def _who_had_none(self, gap: LeaderGap) -> str:
         """Returns a clause that says who had no leader: some servers, or the whole cluster."""
@@ -249,8 +252,8 @@ class Wording:
         verb = "held the lock" if self._has_lock else "had taken over"
         takeover = f"{gap.new_leader} {verb} by {self._clock.second(gap.until)}"
         if gap.demoted is None:
-            return f"{takeover}, but the logs do not show {gap.old_leader} stepping down"
-        return f"{takeover}, but {gap.old_leader} did not log stepping down until {self._clock.second(gap.demoted)}"
+            return f"{takeover}, but Onethrone found no sign of {gap.old_leader} stepping down"
+        return f"{takeover}, before {gap.old_leader} logged stepping down at {self._clock.second(gap.demoted)}"
 
     def summary_of(self, gap: LeaderGap, note: str = "") -> str:
         """Returns a short sentence about a gap, with a `note` on its length. It claims no outage that no line shows."""
@@ -263,7 +266,7 @@ class Wording:
         elif self._incident.is_about_primaries and not gap.is_failover:
             text = f"{self._who_had_none(gap)} for {gap_length(gap)}"
         else:
-            is_own_view = gap.is_partial or gap.figure_ns is None or (len(gap.seen_by) == 1 and not gap.old_leader)
+            is_own_view = gap.is_one_view or gap.figure_ns is None
             who = f"{join_with_and(gap.seen_by[:3])} had " if is_own_view and gap.seen_by else ""
             text = f"{who}no leader for {gap_length(gap)}"
         return visible(f"{text} {note}." if note and not gap.is_overlap else f"{text}.")
@@ -272,7 +275,9 @@ class Wording:
         """Returns the headline's clause about a gap that ended with the election of a known leader."""
         leader, at, length = self._words.leader, self._clock.second(gap.since), _headline_length(gap)
         if gap.old_leader is None:
-            wait = f", after {length} without a {leader}" if (gap.figure_ns or 0) >= INSTANT_NS else ""
+            # In a transfer, the old leader may lead until the election is over.
+            is_outage = (gap.figure_ns or 0) >= INSTANT_NS and gap.cause != "transferred"
+            wait = f", after {length} without a {leader}" if is_outage else ""
             if gap.ended_earlier and gap.clocks[-1] == gap.new_leader:
                 return f"{gap.new_leader} was {leader} by {self._clock.second(gap.until)}{wait}"
             if gap.ended_earlier:  # a follower names its leader after an election, but also after a reconnect
@@ -292,11 +297,10 @@ class Wording:
     def details(self) -> str:
         """Returns sentences that add to the headline: all leader losses, unconfirmed wins, and caveats."""
         hosts = self._incident.unestablished
-        verb = "were" if len(hosts) > 1 else "was"
         wins = ""
         if hosts:
             winners = join_with_and(hosts[:5])
-            wins = f"{winners} won an election, but {verb} never confirmed as {self._words.leader} in these logs."
+            wins = f"{winners} won an election, but Onethrone found no confirmation that a quorum followed."
         unclear = sum(total.count for total in self._incident.symptoms if total.first.kind == "unclear")
         caveat = (
             f"This summary may be incomplete: Onethrone could not interpret {plural(unclear, 'line')} about the "
@@ -315,15 +319,17 @@ class Wording:
         if len(failovers) > 1 or (failovers and gap not in failovers):
             ends = dict.fromkeys(self._clock.second(other.until) for other in (failovers[0], failovers[-1]))
             when = f"{'between' if len(ends) > 1 else 'at'} {' and '.join(ends)}"
-            facts.append(f"The logs show {plural(len(failovers), 'failover')} {when}.")
+            facts.append(f"Onethrone found {plural(len(failovers), 'failover')} {when}.")
         is_hearsay = all(own.seen_by != own.host for own in incident.leaders) and not incident.is_about_primaries
         if incident.leaders and is_hearsay and gap is None:
-            facts.append(f"No election is shown: a follower also names its {self._words.leader} when it reconnects.")
+            facts.append(
+                f"Onethrone found no election: a follower also names its {self._words.leader} when it reconnects."
+            )
         if gap is None or gap.is_routine or incident.is_about_primaries:
             facts += self._unreachable_peers()
         facts += self._tilts()
         if addresses := join_with_and(incident.placeholders[:3]):
-            facts.append(f"No line shows {addresses} responding before the configuration was changed.")
+            facts.append(f"Onethrone found no response from {addresses} before the configuration was changed.")
         return [visible(fact) for fact in facts]
 
     def _unreachable_peers(self) -> list[str]:
@@ -374,9 +380,9 @@ class Wording:
         where = f", in {plural(groups, self._words.group)}" if groups > 1 else ""
         source = f", according to the {self._server}s" if self._incident.is_about_primaries else ""
         if not is_measured:
-            return f"Leadership was lost {len(gaps)} times{where}. The logs do not show for how long."
+            return f"Leadership was lost {len(gaps)} times{where}. Onethrone could not tell for how long."
         return (
-            f"The logs show {len(gaps)} periods without a {leader}{where or total}{source}. The longest began at "
+            f"Onethrone found {len(gaps)} periods without a {leader}{where or total}{source}. The longest began at "
             f"{self._clock.second(longest.since)} and lasted {gap_length(longest)}."
         )
 
@@ -432,13 +438,13 @@ class Wording:
         elif clue.kind == "removed":
             yield f"{clue.peer or clue.host} was removed from the cluster."
         elif gap.cause == "unknown" and gap.old_leader is None:
-            yield f"The logs do not show who the previous {words.leader} was, or why {clue.host} had no {words.leader}."
+            yield f"Onethrone could not tell who led before, or why {clue.host} had no {words.leader}."
         elif gap.cause == "transferred" and gap.old_leader is None:
             yield f"{clue.host} took part in a leadership transfer."
         elif gap.cause == "silent" and not (gap.old_leader or clue.peer):
             yield f"{clue.host} timed out waiting for a {words.leader}."
         elif gap.cause == "unknown" and (clue.kind in ("LEADING", "failover") or gap.began_unseen):
-            yield f"The logs do not show what happened to server {gap.old_leader}."
+            yield f"Onethrone could not tell what happened to server {gap.old_leader}."
         else:
             fields = {
                 "old": gap.old_leader or peer,
@@ -463,7 +469,7 @@ class Wording:
             yield f"At least {plural(gap.failed_elections, 'election')} failed."
         if gap.is_partial:
             yield (
-                f"Only {join_with_and(gap.seen_by)} saw this; the other servers may still have had a "
+                f"This is the view of {join_with_and(gap.seen_by)}; the other servers may still have had a "
                 f"{self._words.leader}."
             )
 

@@ -63,7 +63,7 @@ def test_logs_that_begin_after_the_last_election_show_the_old_leader(tmp_path: P
     for path, lines in edited("isolated-4.4.0", tmp_path).items():
         path.write_text("".join(line for line in lines if "08:43:52" < line[12:20] < "08:44:20"))
     _, text = imported(tmp_path / "logs", tmp_path)
-    assert "server-1 had taken over by 08:44:03, but server-3 did not log stepping down until 08:44:10" in text
+    assert "server-1 had taken over by 08:44:03, before server-3 logged stepping down at 08:44:10" in text
 
 
 @pytest.mark.parametrize("old_epoch", ["epoch 2 ", "epoch 0 "], ids=["as-logged", "long-over"])

@@ -18,7 +18,7 @@ const whyUnknown = (lane, t) => {
   const end = run.incident.logEnds[lane.index];
   if (end === null) return 'no log';
   if (t < run.incident.shown[0] || t > run.incident.shown[1] + 1) return 'omitted from this page';
-  return t > end ? 'log has ended' : lastAtMost(lane.t, t) < 0 ? 'state not logged' : '';
+  return t > end ? 'log has ended' : lastAtMost(lane.t, t) < 0 ? 'state unknown' : '';
 };
 
 const describeLeader = (t) => {
@@ -28,7 +28,7 @@ const describeLeader = (t) => {
   if (names.length > 1) return `According to the logs, ${names.join(' and ')} each claim to be the ${leader}.`;
   if (names.length) return `According to the logs, ${names[0]} is the ${leader}.`;
   const isGap = run.outages.some(([a, b]) => a <= t && t <= b);
-  return isGap ? `According to the logs, at least one server has no ${leader}.` : `The logs do not show who the ${leader} is.`;
+  return isGap ? `According to the logs, at least one server has no ${leader}.` : `The ${leader} is unknown.`;
 };
 
 /* Fills part of a lane: opaque with `text`, or translucent without. Returns false if the part is too narrow to draw. */
@@ -55,7 +55,7 @@ const drawUnknownLeader = (y) => {
   for (const [a, b, length] of run.unknown) {
     if (!cover({ y }, a, b, colors.leaderless, '')) continue;
     const x = Math.max(xOf(a), size.gutter);
-    const texts = [`not in the logs: ${run.wording.nobody} for ${length}`, 'not in the logs', '?'];
+    const texts = [`uncertain: ${run.wording.nobody} for ${length}`, 'uncertain', '?'];
     drawLabel(texts, x + 5, y + BAR / 2 + 0.5, Math.min(xOf(b), size.width) - x - 8, colors.ink);
   }
 };

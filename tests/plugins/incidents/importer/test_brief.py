@@ -91,7 +91,7 @@ def test_an_address_that_never_answered_never_led(tmp_path: Path, lines: list[st
     first, second = "00:00 +monitor master m 192.0.2.1 6379 quorum 1", "00:50 +monitor master m 192.0.2.2 6379 quorum 1"
     result = imported(tmp_path, a=log("sentinel", first, *lines, second))
     assert (("192.0.2.1:6379", None) in result.leaders, bool(result.incident.gaps)) == (has_led, has_led)
-    assert has_led or (result.faults, "No line shows 192.0.2.1:6379 responding" in result.text) == ([], True)
+    assert has_led or (result.faults, "found no response from 192.0.2.1:6379" in result.text) == ([], True)
 
 
 def test_a_primary_that_was_watched_for_long_has_answered(tmp_path: Path) -> None:

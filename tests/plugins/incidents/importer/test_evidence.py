@@ -237,7 +237,7 @@ def test_a_request_for_a_failover_during_an_outage_is_not_its_cause(tmp_path: Pa
 )
 def test_a_controller_that_wins_no_election_has_no_leader(tmp_path: Path, message: str, is_pre_vote: bool) -> None:
     result = imported(tmp_path, a=log(KAFKA, f"00:01 {message}", f"00:03 {message}"))
-    assert result.text.startswith("server-7 had no leader from 08:00:01 until the end of the logs")
+    assert result.text.startswith("server-7 had no leader from 08:00:01; Onethrone found no sign of a recovery")
     assert any(total.first.kind == "pre-vote-failed" for total in result.incident.symptoms) == is_pre_vote
 
 

@@ -172,7 +172,7 @@ def test_groups_with_one_leader_each_are_not_said_to_have_kept_it(tmp_path: Path
     assert (
         Wording(incident, RAFT, WallClock(0, "", False), [])
         .headline()
-        .startswith("The logs name one leader for each of the 2 groups")
+        .startswith("Onethrone found one leader for each of 2 groups")
     )
 
 

@@ -82,7 +82,7 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
     "out of touch": (etcd("a", "0 follows c 7; 60 votes b 8; 90 follows b 9"), "an unknown time", [(0, 90)]),
     "unknown wording, last": (
         sample("nats-no-meta-leader", lines=slice(2)) + "[31] 2031/05/14 09:30:00.000000 [WRN] We have no leader\n",
-        "bus-0 named bus-1 as leader at 09:00:01; the logs do not show who was leader after that",
+        "bus-0 named bus-1 as leader at 09:00:01; Onethrone could not tell who was leader after that",
         [],
     ),
     "follows nobody": (
@@ -96,7 +96,11 @@ CASES: dict[str, tuple[str, str, list[Bounds]]] = {
         [(0, 1160)],
     ),
     "resigned": (sample("zk-zxid-rollover"), "took over after at most 2.7 s", [(0, 2.7)]),
-    "health check": (sample("nats-no-meta-leader"), "no leader from 09:30:00 until the end of the logs", [(9.4, None)]),
+    "health check": (
+        sample("nats-no-meta-leader"),
+        "no leader from 09:30:00; Onethrone found no sign of a recovery",
+        [(9.4, None)],
+    ),
     "refused, cut": (sample("nats-no-meta-leader", lines=slice(7)), "no leader from 09:30:00", [(1, None)]),
     "gives up late": (
         sample("nats-no-meta-leader", lines=slice(7))

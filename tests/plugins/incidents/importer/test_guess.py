@@ -80,7 +80,7 @@ def test_a_lost_leader_becomes_one_fault_on_the_leader(
     assert (fault["type"], fault["targets"], fault["until"]) == (fault_type, "leader", "converged")
     comments = (tmp_path / "schedule.toml").read_text().replace("\n# ", " ")
     assert comments.startswith("# This schedule is a guess")
-    assert f"look the same with a {alternative}" in comments if alternative else "look the same" not in comments
+    assert f" A {alternative}" in comments if alternative else "same symptoms" not in comments
 
 
 @pytest.mark.parametrize(

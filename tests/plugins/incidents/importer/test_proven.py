@@ -16,6 +16,7 @@ from onethrone.plugins.incidents.importer import guess
 from onethrone.plugins.incidents.report.terminal_text import brief, render
 from onethrone.plugins.incidents.report.view import incident_view
 from tests.plugins.incidents.importer.logs import Import, import_paths, import_texts
+from tests.support.paths import TESTS
 
 SENTINEL = "3:X 09 Jun 2031 {}.000 # {}"
 PATRONI = "2031-06-09 {},000 INFO: {}"
@@ -66,7 +67,7 @@ def test_unreachable_sentinels_are_not_replicas(tmp_path: Path, port: int) -> No
     lines += "10:00:20 +tilt #tilt mode entered", "10:00:50 -tilt #tilt mode exited", f"10:00:51 -{one}"
     summary = imported(tmp_path, s=log(SENTINEL, *lines))
     assert summary.targets == ["sentinel", "sentinel except @f1"]
-    assert "192.0.2.1:6379, was never reported down" in summary.headline
+    assert "no report that the primary, 192.0.2.1:6379, was down" in summary.headline
     assert re.search(r"could not reach Sentinels \S+ and \S+, first at 10:00:00", summary.text)
     assert "TILT mode at 10:00:10, and stayed in it for 40.0 s" in summary.text
 
@@ -96,8 +97,7 @@ def test_a_takeover_before_a_demotion_is_a_possible_overlap(tmp_path: Path, logs
     logs = logs | {"a": [*logs["a"], f"10:00:06 {DEMOTES}", "10:00:09 Lock owner: b; I am a"]}
     summary = imported(tmp_path, **{name: log(PATRONI, *lines) for name, lines in logs.items()})
     assert summary.headline == (
-        "b held the lock by 10:00:00, but a did not log stepping down until 10:00:06. "
-        "There may have been two primaries."
+        "b held the lock by 10:00:00, before a logged stepping down at 10:00:06. There may have been two primaries."
     )
     assert (len(summary.incident.gaps), "no leader for" in summary.text + summary.details) == (1, False)
     assert summary.result.verdict.valid == "unknown"
@@ -105,7 +105,7 @@ def test_a_takeover_before_a_demotion_is_a_possible_overlap(tmp_path: Path, logs
 
 def test_a_primary_that_never_steps_down_may_overlap(tmp_path: Path) -> None:
     summary = imported(tmp_path, a=log(PATRONI, f"10:00:00 {LEADS}", "10:00:10 Lock owner: b; I am a"))
-    assert "b held the lock by 10:00:10, but the logs do not show a stepping down" in summary.headline
+    assert "b held the lock by 10:00:10, but Onethrone found no sign of a stepping down" in summary.headline
 
 
 def test_a_demotion_before_a_takeover_is_no_overlap(tmp_path: Path) -> None:
@@ -142,7 +142,7 @@ def test_the_failovers_that_are_left_out_are_counted(tmp_path: Path) -> None:
 def test_a_reconnect_is_not_an_election(tmp_path: Path) -> None:
     follows = "[info] <0.1.0> queue '{0}' in vhost '/': detected a new leader {{'%2F_{0}',rabbit@b}} in term 5"
     summary = imported(tmp_path, a=log(PLAIN, *(f"10:00:00 {follows.format(queue)}" for queue in "xy")))
-    assert ("No election is shown" in summary.text, "elected" in summary.text + summary.details) == (True, False)
+    assert ("found no election" in summary.text, "elected" in summary.text + summary.details) == (True, False)
 
 
 def test_a_leader_leads_until_the_last_line_that_only_a_leader_logs(tmp_path: Path) -> None:
@@ -265,13 +265,17 @@ def test_a_primary_that_is_down_is_the_opinion_of_a_sentinel(tmp_path: Path, end
     summary = imported(tmp_path, s=log(SENTINEL, *lines, *end), t=log(SENTINEL, f"10:00:01 +monitor master m {B}"))
     assert summary.headline.startswith("s considered 192.0.2.1:6379 down")
     assert not re.search(r"no (leader|primary) f", summary.text + summary.details)
+    assert "was reported down by s." in (summary.result.folder / "schedule.toml").read_text()
     view = incident_view(summary.result.folder, summary.result.verdict)
     assert (view is not None, view and view.longest) == (True, None)
 
 
 def test_the_election_of_one_server_is_only_its_own_outage(tmp_path: Path) -> None:
     lines = "10:00:00 Starting a failover election for epoch 7.", "10:00:01 Failover election won: I'm the new master."
-    assert "b had no leader for" in imported(tmp_path, b=log(REDIS, *lines)).details
+    summary = imported(tmp_path, b=log(REDIS, "10:00:00 Manual failover user request accepted.", *lines))
+    assert (summary.headline, "b had no leader for" in summary.details) == ("b became primary at 10:00:01.", True)
+    view = incident_view(summary.result.folder, summary.result.verdict)
+    assert (view is not None, view and view.longest) == (True, None)
 
 
 @pytest.mark.parametrize("first", [[], [f"09:59:59 +odown master m {A} #quorum 2/2"]], ids=["manual", "outage"])
@@ -284,3 +288,24 @@ def test_a_peer_gets_no_port_that_its_lines_lack(tmp_path: Path) -> None:
     lines = "10:00:00 192.0.2.7:50123 - rid:9 - Router connection closed: Write Error"
     summary = imported(tmp_path, a=log(NATS, lines, "10:00:01 JetStream cluster no metadata leader"))
     assert ("to 192.0.2.7 were closed" in summary.text, "6222" in summary.details) == (True, False)
+
+
+ABOUT_ALL_LINES = re.compile(
+    r"logs (do not (say|name|show (?!which faults))|show no|end without)|end of the logs|not in the logs"
+    r"|\bno line|not about elections|in the logs has|(leader|primary) in the logs|in these logs|is shown|Only \S+ saw"
+    r"|did not (log|restart)|\bnever (?!pass)",
+    re.IGNORECASE,
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", sorted(TESTS.glob("logs/*.log")), ids=lambda path: path.stem)
+def test_nothing_is_claimed_about_the_lines_that_were_not_understood(tmp_path: Path, path: Path) -> None:
+    summary = summary_of(import_paths(tmp_path, path))
+    schedules = [file.read_text().replace("\n# ", " ") for file in summary.result.folder.glob("schedule.toml")]
+    assert not ABOUT_ALL_LINES.search(" ".join([summary.text, summary.details, *schedules]))
+
+
+def test_a_log_is_not_said_to_lack_what_was_not_recognized(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="Onethrone recognized no lines about leader election"):
+        imported(tmp_path, a=log(PATRONI, "10:00:00 Lock owner: a; I am a", "10:00:01 a new way to say so"))

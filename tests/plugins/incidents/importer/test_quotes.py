@@ -134,7 +134,7 @@ def test_a_failed_manual_failover_is_the_headline(tmp_path: Path) -> None:
 
 def test_a_manual_failover_without_an_end_is_the_headline(tmp_path: Path) -> None:
     shown = rows(import_texts(tmp_path, {"s1": log(SENTINEL, *MANUAL_FAILOVER)}))
-    assert shown[""].startswith("A manual failover to 10.9.0.2:6379 began at 10:00:00, but the logs end without")
+    assert shown[""].startswith("A manual failover to 10.9.0.2:6379 began at 10:00:00, but Onethrone found no sign")
     assert "10:00:00 s1.log: \"Executing user requested FAILOVER of 'carts'\"" in shown["Log lines"]
 
 
@@ -144,14 +144,14 @@ def test_a_manual_failover_without_an_end_is_the_headline(tmp_path: Path) -> Non
 )
 def test_a_manual_failover_with_an_end_is_not_called_unfinished(tmp_path: Path, end: str) -> None:
     shown = rows(import_texts(tmp_path, {"a": log(SENTINEL, *MANUAL_FAILOVER, f"00:05 {end}")}))
-    assert "logs end without" not in str(shown)
+    assert "no sign that it finished" not in str(shown)
     assert "user requested FAILOVER" in shown["Log lines"]
 
 
 def test_a_switchover_without_an_end_is_the_headline(tmp_path: Path) -> None:
     text = log(PATRONI, LEADS, "00:05 INFO: received switchover request with leader=pg candidate=b scheduled_at=None")
     shown = rows(import_texts(tmp_path, {"pg": text.replace("(a)", "(pg)")}))
-    assert shown[""].startswith("A leadership transfer began at 10:00:05, but the logs end without")
+    assert shown[""].startswith("A leadership transfer began at 10:00:05, but Onethrone found no sign")
     assert "candidate=b" in shown["Log lines"]
 
 

@@ -97,7 +97,7 @@ def test_a_symptom_that_repeats_is_counted(tmp_path: Path) -> None:
     [
         ("2031-03-04 10:00:00 GET /\n", r"the first line is '2031-03-04 10:00:00 GET /'(.|\n)*FILE.toml"),
         (f"{'a' * 16} became leader at term 2\n", "no line starts with a timestamp"),
-        (etcd("a", "0 idles"), "log from etcd, but it has no lines about"),
+        (etcd("a", "0 idles"), "log from etcd, but Onethrone recognized no lines about"),
     ],
 )
 def test_a_log_of_which_nothing_is_understood_is_an_error(text: str, problem: str, tmp_path: Path) -> None:

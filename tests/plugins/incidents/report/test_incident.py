@@ -137,10 +137,13 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         ),
         (LED + FLAPS, "Leadership flapped: the leader was lost 3 times in 21.0 s, starting at 10:00:10."),
         (LED + FLAPS.replace("30 a looks; 31", "300 a looks; 302"), "a lost leadership at 10:05:00; it was reelected"),
-        (LED + "60 b looks; 60 c looks; 99 b looks", "There was no leader from 10:01:00 until the end of the logs."),
-        ("0 b looks; 9 b looks", "b had no leader from 10:00:00 until the end of the logs."),
+        (
+            LED + "60 b looks; 60 c looks; 99 b looks",
+            "There was no leader from 10:01:00; Onethrone found no sign of a recovery.",
+        ),
+        ("0 b looks; 9 b looks", "b had no leader from 10:00:00; Onethrone found no sign of a recovery."),
         (LED, "a (term 7) is the only leader that Onethrone found, first seen at 10:00:00."),
-        ("0 a starts", "The logs show no confirmed leader."),
+        ("0 a starts", "Onethrone found no confirmed leader."),
         (LED + "180000 a deposed; 180001 b leads 8", "a lost leadership at Mar 6 12:00:00; b took over after 1.0 s."),
         # The beginning of an excerpt, a start and a shutdown do not hide a short loss, unless they are long.
         ("0 b looks; 1 b follows a 7; 60 b looks; 60.1 b leads 8", "a lost leadership at 10:01:00; b took"),
@@ -155,7 +158,7 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
             "0 c leader-timeout a; 0 c looks; 8 c follows a 7",
             "c had no leader for at least 8.0 s, starting at 10:00:00;",
         ),
-        ("0 a leads 7; 5 a looks; 9 a looks", "a stopped being leader at 10:00:05, and the logs show no successor."),
+        ("0 a leads 7; 5 a looks; 9 a looks", "a stopped being leader at 10:00:05, and Onethrone found no successor."),
         ("0 b looks; 30 b follows a 8; 39 a led-before", "b followed a at 10:00:30"),
         # A server that the others had just lost, or that lost its own leader late, may have been a follower.
         ("0 b peer-closed a; 0 b looks; 3 b leads 8", "b became leader at 10:00:03"),
@@ -166,7 +169,7 @@ FLAPS = "".join(f"{n * 10} a looks; {n * 10 + 1} a leads {7 + n};" for n in rang
         ("0 b peer-closed a; 50 b leads 8", "b (term 8) is the only leader"),
         ("0 c follows b 8; 0 b leads 8; 9 a looks", "b (term 8) is the only leader"),
         ("0 b leads 8; 9 a looks", "b (term 8) is the only leader"),
-        ("0 a elected; 0 b elected", "The logs show no confirmed leader.\na and b won an election"),
+        ("0 a elected; 0 b elected", "Onethrone found no confirmed leader.\na and b won an election"),
         (LED + "5 b leads 7", "FAILED: "),
     ],
 )
@@ -177,7 +180,7 @@ def test_the_headline_states_the_incident(tmp_path: Path, script: str, headline:
 def test_a_leader_is_shown_with_its_election_and_its_followers(tmp_path: Path) -> None:
     text = told(imported(tmp_path, "0 a looks; 1 a elected; 2 a leads 7; 3 b follows a 7"))
     assert "elected at 10:00:01.000; b follows at 10:00:03.000\n" in text
-    assert "never confirmed" not in text
+    assert "no confirmation" not in text
 
 
 @pytest.mark.parametrize(
@@ -353,7 +356,7 @@ def test_two_sequences_match_by_their_shape(tmp_path: Path, script: str, winners
             3,
             "cause was resigned, while this run's cause was isolated (partition)",
         ),
-        ("", "killed", "kill", 3, "cause is not shown in the logs"),
+        ("", "killed", "kill", 3, "cause is unknown"),
         ("59 a disk-full; 59 a looks", "crashed", "disk-full", 3, ""),
         ("59 a disk-full; 59 a looks", "killed", "kill", 3, "cause was disk-full"),
         ("59 a disk-full; 59 a looks", "crashed", "disk-failing", 3, "cause was disk-full"),
@@ -438,4 +441,4 @@ def test_the_page_of_days_opens_on_the_incident_in_wall_time(open_report: Open, 
 @pytest.mark.browser
 def test_the_page_claims_no_outage_where_the_logs_are_silent(open_report: Open, tmp_path: Path) -> None:
     folder = imported(tmp_path / "import", "0 a leads 7; 600 a starts; 601 a follows b 8")
-    assert "not in the logs: no leader for an unknown time" in drawn_labels(open_report(folder, check(folder)))
+    assert "uncertain: no leader for an unknown time" in drawn_labels(open_report(folder, check(folder)))
