@@ -65,6 +65,8 @@ class ImportedServer(msgspec.Struct):
     since: Time | None = None
     until: Time | None = None
     """The times of the server's first and last line, in ns since time 0, or None if it has no log."""
+    contact: Time | None = None
+    """The time of its last heartbeat line, or None if it logged none."""
 
 
 class Imported(msgspec.Struct):

@@ -232,11 +232,13 @@ def _signs_of_life(reports: GapReports, clues: list[Clue], imported: Imported) -
     timeouts = _timeouts(reports, clues)
     timed = [clue for clue in timeouts if clue.longest_s and (clue.peer or clue.host in old.followers)]
     signs += [Moment(clue.host, max(elected, clue.time - _ns(clue.longest_s))) for clue in timed]
-    contact = after.contact_at if after else None
+    contact = alive = None
     if after:
-        alive = after.alive_at
-    else:
-        alive = server.until if server else None
+        contact, alive = after.contact_at, after.alive_at
+    elif server:
+        contact, alive = None if is_hearsay else server.contact, server.until
+    if contact is not None and not gap.is_overlap:  # the lines after its last heartbeat may be those of its failure
+        alive = None
     if alive is not None and imported.has_quorum and gap.kept_running:  # an isolated leader keeps logging
         alive = None if after and after.after_missing_lines else min(alive, gap.since - TIMEOUT_MAX_NS)
     signs += [Moment(old.host, time) for time in (alive, contact) if time is not None and time >= 0]

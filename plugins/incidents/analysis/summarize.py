@@ -349,8 +349,9 @@ class _Group:
         elif self._signs.last_of("unclear", leader.since, self._backers):
             leader.until, leader.ends_unseen = max([leader.since, *leader.followers.values()]), True
         elif (seen := max(map(self._log_end, self._backers), default=alive)) + LOG_END_NS < self._timeline.now:
-            # A follower's log may go on long after its leader has failed.
-            leader.until, leader.ends_unseen = max(seen if leader.seen_by == leader.host else 0, leader.since), True
+            if self._is_lease or leader.seen_by != leader.host:  # a follower's log may outlast its leader
+                seen = alive
+            leader.until, leader.ends_unseen = max(seen, leader.since), True
 
     def _add_unlogged_gap(self) -> None:
         """Adds a gap before the first election, if a clue shows that an earlier leader was lost.

@@ -210,6 +210,8 @@ class LogPart:
     """Why its reader first gave up on a line."""
     leader_changes: int = 0
     """How often it names another leader of a group than before."""
+    contact: int | None = None
+    """The time of its last heartbeat line (`contact`), if its system logs any."""
     predecessor: LogPart | None = None
     """The earlier part of the same server, if the server restarted under a new address."""
 
@@ -401,7 +403,7 @@ class LogPart:
             if self._promotion is not None:
                 self._take_state(replace(self._promotion, at=at), at, is_uncertain=False)
             self._signs.contact(report.group, self.last)
-            self._win = None
+            self._win, self.contact = None, self.last
         elif report.kind != "led-before" or self._may_have_led(report.group):
             if report.kind == "led-before":
                 self._has_led.add(report.group)

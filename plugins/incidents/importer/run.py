@@ -180,6 +180,10 @@ def _imported(ensemble: IncidentCluster, clocks: Clocks, parts: Sequence[PlacedP
     for server in ensemble.logged:
         times = [min(max(time, window[0]), window[1]) for p in parts if p.server is server for time in p.span]
         servers[server.host].since, servers[server.host].until = min(times) - window[0], max(times) - window[0]
+    for placed in by_end:
+        if placed.part.contact is not None:
+            contact = placed.span[1] - (placed.part.last - placed.part.contact)
+            servers[placed.server.host].contact = min(max(contact, window[0]), window[1]) - window[0]
     return Imported(
         log_format.name,
         window[0],

@@ -309,3 +309,17 @@ def test_nothing_is_claimed_about_the_lines_that_were_not_understood(tmp_path: P
 def test_a_log_is_not_said_to_lack_what_was_not_recognized(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="Onethrone recognized no lines about leader election"):
         imported(tmp_path, a=log(PATRONI, "10:00:00 Lock owner: a; I am a", "10:00:01 a new way to say so"))
+
+
+@pytest.mark.parametrize("back", [[], ["10:05:00 Patroni global thread_pool_size = 5"]], ids=["gone", "restarts"])
+def test_only_a_heartbeat_shows_that_a_primary_still_worked(tmp_path: Path, back: list[str]) -> None:
+    last_words = (f"10:00:{second} some trouble" for second in (12, 20, 28))
+    a = log(PATRONI, f"10:00:00 {LEADS}", f"10:00:10 {LEADS}", *last_words, *back)
+    summary = imported(tmp_path, a=a, b=log(PATRONI, f"10:00:01 {FOLLOWS}", f"10:00:40 {PROMOTES}"))
+    assert summary.headline.startswith("a was still primary at 10:00:10")
+
+
+def test_a_replica_does_not_prolong_a_primary_whose_log_has_ended(tmp_path: Path) -> None:
+    a, b = log(PATRONI, f"10:00:00 {LEADS}", f"10:00:10 {LEADS}"), log(PATRONI, f"10:00:01 {FOLLOWS}", "10:00:30 idle")
+    summary = imported(tmp_path, a=a, b=b, c=log(PATRONI, "10:09:00 Error communicating with DCS"))
+    assert summary.headline.startswith("a was still primary at 10:00:10")
