@@ -42,7 +42,9 @@ def read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> dict[
                 add((path.parent / name).resolve(), is_merged=is_merged)
             for name in _extended(document):
                 add((path.parent / name).resolve(), is_merged=False)
-            for key in ("services", "configs") if is_merged else ():
+            if not is_merged:
+                continue
+            for key in ("services", "configs"):
                 for name, entry in (document.get(key) or {}).items():
                     project[key][name] = project[key].get(name, {}) | (entry or {})
 
@@ -66,7 +68,10 @@ def _included(document: dict[str, Any]) -> Iterator[str]:
     """Yields the names of the files under `include`."""
     for entry in document.get("include") or ():
         names = entry.get("path", []) if isinstance(entry, dict) else entry
-        yield from [names] if isinstance(names, str) else names
+        if isinstance(names, str):
+            yield names
+        else:
+            yield from names
 
 
 def _extended(document: dict[str, Any]) -> Iterator[str]:

@@ -123,7 +123,9 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     chosen = _chosen_by_compose(compose, variables)
     if chosen and chosen[0].parent != compose.folder:  # Compose then also reads the `.env` next to the first file
         variables = _variables(compose, variables, chosen[0].parent)
-    whole = [*([] if chosen else [f"--file={path}"]), "config", "--format=json"]
+    whole = ["config", "--format=json"]
+    if not chosen:
+        whole.insert(0, f"--file={path}")
     with ThreadPoolExecutor() as pool:
         resolved, written = pool.map(lambda words: compose.run(words, settings), (whole, [*whole, "--no-interpolate"]))
     unset = sorted(set(_UNSET.findall(resolved.stderr)))

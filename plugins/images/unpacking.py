@@ -92,8 +92,10 @@ def _skopeo(space: Workspace, source: ImageSource, machine: str, arguments: Sequ
     command = [*tools.command("skopeo"), *policy_options, "--tmpdir=.", "--override-os=linux"]
     command += [f"--override-arch={architecture_of(machine)}", *arguments]
     run = functools.partial(space.run, *command, environment=source.environment, descriptors=source.descriptors)
+    if not source.name.startswith("docker://"):
+        return run(at_most_s=at_most_s)
     until = time.monotonic() + at_most_s
-    for pause_s in RETRY_AFTER_S if source.name.startswith("docker://") else ():
+    for pause_s in RETRY_AFTER_S:
         try:
             return run(at_most_s=at_most_s)
         except ToolFailed as error:
