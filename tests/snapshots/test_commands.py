@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import click
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
+from onethrone.harness.cli.commands import onethrone
 from tests.snapshots.transcript import (
     TESTS,
     Transcript,
@@ -92,6 +94,11 @@ ERRORS = {
 
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.replace(" ", "-") or "onethrone")
 def test_help(command: str, transcript: Transcript, snapshot: SnapshotAssertion) -> None:
+    # click caches a command's help option. If another test ran the command without its parent, that one lacks `-h`.
+    found = onethrone
+    for name in command.split():
+        found = found.get_command(click.Context(found), name)
+        found._help_option = None
     transcript.run(*command.split(), "--help").expect(0)
     assert transcript.text() == snapshot
 
