@@ -37,7 +37,8 @@ def test_the_proxy_follows_this_primary(
 ) -> None:
     """`servers` has the start and the port of the server behind each endpoint.  The driver is only on the hosts."""
     monkeypatch.setitem(sys.modules, "psycopg2", SimpleNamespace(Error=OSError))
-    monkeypatch.setitem(sys.modules, "client", SimpleNamespace(connect=None, flat=None, one_line=None, patroni=None))
+    client = SimpleNamespace(connect=None, flat=None, one_line=None, patroni=None, status=None)
+    monkeypatch.setitem(sys.modules, "client", client)
     monkeypatch.setenv("ONETHRONE_SERVICES", " ".join(servers))
     proxy = runpy.run_path(str(catalog.descriptions()["patroni"].with_name("patroni_settings.py")))["proxy"]
     ticks = iter(range(100))

@@ -54,9 +54,11 @@ def test_each_form_is_recognized(what: str, paths: str) -> None:
 
 
 def test_nothing_else_is_taken_for_one() -> None:
-    for name in ("etcd", "etcd,nats", "both/compose.yaml", "broken.tgz", "missing.yaml", ""):
+    for name in ("etcd", "etcd,nats", "both/compose.yaml", "missing.yaml", ""):
         assert registry.file_in_folder(name) == name
     assert registry.file_in_folder("both") == "both/compose.yaml"
+    with pytest.raises(UsageError, match="the file name must end in"):
+        registry.file_in_folder("broken.tgz")
 
 
 @pytest.mark.parametrize(

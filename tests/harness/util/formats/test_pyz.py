@@ -24,8 +24,8 @@ def test_two_builds_are_identical_whatever_the_files_dates_and_order(tmp_path: P
     copy = tmp_path / "onethrone/node"
     shutil.copytree(ROOT / "node", copy)
     shutil.copy(ROOT / "onethrone/__init__.py", copy.parent)
-    for folder in ("_migrations", "checker", "harness"):
-        (copy.parent / folder).symlink_to(ROOT / "onethrone" / folder)
+    for name in ("_migrations", "_user_text.py", "checker", "harness"):
+        (copy.parent / name).symlink_to(ROOT / "onethrone" / name)
     (copy / "__pycache__").mkdir(exist_ok=True)
     (copy / "notes.txt").write_text("not a program")
     for path in copy.rglob("*"):

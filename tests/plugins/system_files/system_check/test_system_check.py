@@ -348,7 +348,7 @@ def test_a_copy_from_the_catalog_is_complete(name: str) -> None:
     onethrone("system", "check", "folder/mine.toml").expect(0)
 
 
-@pytest.mark.parametrize("arguments", [["--from=etcd"], ["thing.txt"], ["a b.toml"], ["none/thing.toml"]])
+@pytest.mark.parametrize("arguments", [["--from=etcd"], ["thing.txt"], ["a\nb.toml"], ["none/thing.toml"]])
 def test_init_refuses_what_it_cannot_write_and_leaves_nothing(arguments: list[str]) -> None:
     onethrone("system", "init", *arguments).expect(254)
     assert list(Path().iterdir()) == []
