@@ -86,7 +86,8 @@ def test_a_closed_connection_leaves_no_ssh_behind(sshd: Sshd, temporary: Path) -
 
 def test_a_proxy_command_gets_time_to_clean_up(sshd: Sshd, tmp_path: Path) -> None:
     script = tmp_path / "proxy.sh"
-    script.write_text("trap : HUP TERM; nc $1 $2; sleep 0.3; touch $0.done")
+    relay = "bash -c 'exec 3<>/dev/tcp/$0/$1; cat <&0 >&3 & cat <&3' $1 $2"  # `make test` does not install nc
+    script.write_text(f"trap : HUP TERM; {relay}; sleep 0.3; touch $0.done")
     sshd.write_config(ProxyCommand=f"sh {script} %h %p")
     with Remote("here", sshd.config) as remote:
         remote.connect()
