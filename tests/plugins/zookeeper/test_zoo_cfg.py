@@ -228,9 +228,14 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple[Path, d
     return {name: (path, answer) for name, path, answer in zip(files, paths, ask_zookeeper(folder, paths), strict=True)}
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", [name for name in CASES if name != "utf8-bom"])
 def test_zookeeper_and_ours_agree_on_a_file(answers: dict[str, tuple[Path, dict[str, str]]], name: str) -> None:
     assert disagreement(*answers[name]) == ""
+
+
+def test_only_zookeeper_loses_the_key_after_a_byte_order_mark(answers: dict[str, tuple[Path, dict[str, str]]]) -> None:
+    path, answer = answers["utf8-bom"]
+    assert (theirs(answer)["tickTime"], ours(load(str(path)))["tickTime"]) == ("3000", "2000")
 
 
 @pytest.mark.parametrize("name", REPORTED)
