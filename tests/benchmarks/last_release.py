@@ -20,5 +20,5 @@ def command() -> Path:
         with tempfile.TemporaryDirectory() as folder:
             archive = Path(folder, "onethrone.tar.gz")
             subprocess.run(["git", "archive", "--prefix=onethrone/", "-o", archive, COMMIT], cwd=ROOT, check=True)
-            subprocess.run([VENV / "bin" / "pip", "install", "--quiet", archive], check=True)
+            subprocess.run([VENV / "bin" / "pip", "install", "--quiet", f"{archive}[conda]"], check=True)
     return onethrone
