@@ -29,6 +29,16 @@ def read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> dict[
 
     `parse` returns what `config --no-interpolate` prints for the text of a project.
     """
+    return _read(paths, parse)[0]
+
+
+def folders(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> list[Path]:
+    """Returns the folders of these files, and of those that they refer to. Raises UsageError."""
+    return sorted({path.parent for path in _read(paths, parse)[1]})
+
+
+def _read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> tuple[dict[str, Any], set[Path]]:
+    """Returns the result of `read`, and the paths of all files that went into it."""
     seen: set[Path] = set()
     project: dict[str, Any] = {"services": {}, "configs": {}, "x-files": []}
 
@@ -50,7 +60,7 @@ def read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> dict[
 
     for path in paths:
         add(path, is_merged=True)
-    return project
+    return project, seen
 
 
 def _as_extension(path: Path) -> str:

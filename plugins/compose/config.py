@@ -108,13 +108,7 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     are extra environment variables.
     """
     registry.refuse_path(path)
-    for name, value in settings.items():
-        if not _SETTABLE.fullmatch(name) or "\0" in value or secret_detection.suggests_secret(name, value):
-            problem = (
-                f"{name!r} cannot be passed as a setting, because it may be a secret (and runs save their settings), "
-                "or may change how Compose behaves"
-            )
-            raise UsageError(problem, where=str(path), remedy="Set it in your environment, or in .env.")
+    _check_settings(path, settings)
     try:
         files.read(path, files.PLAN_BYTES_MAX)
     except OSError as error:
@@ -129,11 +123,16 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     with ThreadPoolExecutor() as pool:
         resolved, written = pool.map(lambda words: compose.run(words, settings), (whole, [*whole, "--no-interpolate"]))
     unset = sorted(set(_UNSET.findall(resolved.stderr)))
-    if resolved.returncode:
-        raise _error(path, resolved.stderr, variables, _used_in(written.stdout or saved_copies.text_of(path), unset))
 
     def parse(project: str) -> dict[str, Any]:
         return dict(json.loads(compose.output([*_PRINT_INPUT, "--no-interpolate"], variables, project)))
+
+    if resolved.returncode:
+        # Compose may quote a value from the `.env` of an included project. The files may be too broken to tell which.
+        with contextlib.suppress(UsageError, AttributeError, TypeError):
+            for folder in as_written.folders(chosen or [path], parse):
+                variables = _variables(compose, variables, folder)
+        raise _error(path, resolved.stderr, variables, _used_in(written.stdout or saved_copies.text_of(path), unset))
 
     unresolved = as_written.read(chosen or [path], parse) if written.returncode else json.loads(written.stdout)
     others = [file for file in chosen if file != path]
@@ -149,6 +148,17 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
     model = _with_binds(json.loads(resolved.stdout), path)
     _drop_ignored_permissions(model)
     return ComposeConfig(model, unresolved, variables, notes, list(map(str, others)), compose.folder)
+
+
+def _check_settings(path: Path, settings: Mapping[str, str]) -> None:
+    """Raises UsageError for a variable that must not be passed as a setting."""
+    for name, value in settings.items():
+        if not _SETTABLE.fullmatch(name) or "\0" in value or secret_detection.suggests_secret(name, value):
+            problem = (
+                f"{name!r} cannot be passed as a setting, because it may be a secret (and runs save their settings), "
+                "or may change how Compose behaves"
+            )
+            raise UsageError(problem, where=str(path), remedy="Set it in your environment, or in .env.")
 
 
 def _used_in(text: str, names: list[str]) -> list[str]:

@@ -85,6 +85,14 @@ def test_the_part_of_a_password_that_compose_takes_for_a_variable_is_not_shown()
     assert ("TAG" in notes, "single quotes" in notes, "Zr51kWx9qLm2" in notes) == (True, True, False)
 
 
+def test_an_error_hides_the_secrets_of_an_included_project() -> None:
+    included = {"db/c.yaml": "services: {db: {image: db, ports: ['${DB_PASSWORD}']}}"}
+    write(included | {"compose.yaml": "include: [db/c.yaml]", "db/.env": "DB_PASSWORD=Vq83mTz0pLw6"})
+    with pytest.raises(UsageError, match="Compose rejected") as caught:
+        file.read(Path("compose.yaml"))
+    assert "Vq83mTz0pLw6" not in str(caught.value)
+
+
 def test_a_compose_file_variable_for_another_project_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     write({"mine/compose.yaml": FILES["compose.yaml"], "other/compose.yaml": FILES["compose.yaml"]})
     monkeypatch.setenv("COMPOSE_FILE", str(Path("other/compose.yaml").resolve()))
