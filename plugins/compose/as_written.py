@@ -32,14 +32,24 @@ def read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> dict[
     return _read(paths, parse)[0]
 
 
-def folders(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> list[Path]:
-    """Returns the folders of these files, and of those that they refer to. Raises UsageError."""
-    return sorted({path.parent for path in _read(paths, parse)[1]})
+def env_files(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> list[Path]:
+    """Returns the env files from which included projects may take their variables. Raises UsageError."""
+    found: set[Path] = set()
+    for path, document in _read(paths, parse)[1]:
+        found.add(path.with_name(".env"))
+        for entry in document.get("include") or ():
+            if isinstance(entry, dict):
+                found.add(path.parent / entry.get("project_directory", "") / ".env")
+                found.update(path.parent / name for name in _as_list(entry.get("env_file", [])))
+    return sorted(filter(os.path.isfile, found))
 
 
-def _read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> tuple[dict[str, Any], set[Path]]:
-    """Returns the result of `read`, and the paths of all files that went into it."""
+def _read(
+    paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]
+) -> tuple[dict[str, Any], list[tuple[Path, dict[str, Any]]]]:
+    """Returns the result of `read`, and each YAML document that went into it, with its file."""
     seen: set[Path] = set()
+    documents: list[tuple[Path, dict[str, Any]]] = []
     project: dict[str, Any] = {"services": {}, "configs": {}, "x-files": []}
 
     def add(path: Path, *, is_merged: bool) -> None:
@@ -48,6 +58,7 @@ def _read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> tupl
         seen.add(path)
         for document in filter(None, parse(_as_extension(path))["x-documents"]):
             project["x-files"].append(document)
+            documents.append((path, document))
             for name in _included(document):
                 add((path.parent / name).resolve(), is_merged=is_merged)
             for name in _extended(document):
@@ -60,7 +71,7 @@ def _read(paths: Sequence[Path], parse: Callable[[str], dict[str, Any]]) -> tupl
 
     for path in paths:
         add(path, is_merged=True)
-    return project, seen
+    return project, documents
 
 
 def _as_extension(path: Path) -> str:
@@ -78,10 +89,12 @@ def _included(document: dict[str, Any]) -> Iterator[str]:
     """Yields the names of the files under `include`."""
     for entry in document.get("include") or ():
         names = entry.get("path", []) if isinstance(entry, dict) else entry
-        if isinstance(names, str):
-            yield names
-        else:
-            yield from names
+        yield from _as_list(names)
+
+
+def _as_list(names: str | list[str]) -> list[str]:
+    """Returns the value of a key that takes one name or several."""
+    return [names] if isinstance(names, str) else names
 
 
 def _extended(document: dict[str, Any]) -> Iterator[str]:

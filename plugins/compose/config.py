@@ -128,11 +128,14 @@ def load(path: Path, settings: Mapping[str, str]) -> ComposeConfig:
         return dict(json.loads(compose.output([*_PRINT_INPUT, "--no-interpolate"], variables, project)))
 
     if resolved.returncode:
-        # Compose may quote a value from the `.env` of an included project. The files may be too broken to tell which.
+        # Compose may quote a value from an included project's env file. The files may be too broken to find those.
+        to_mask = dict(variables)
         with contextlib.suppress(UsageError, AttributeError, TypeError):
-            for folder in as_written.folders(chosen or [path], parse):
-                variables = _variables(compose, variables, folder)
-        raise _error(path, resolved.stderr, variables, _used_in(written.stdout or saved_copies.text_of(path), unset))
+            for number, env_file in enumerate(as_written.env_files(chosen or [path], parse)):
+                own = _variables(compose, variables, env_file.parent, f"--env-file={env_file}")
+                # Two projects may use the same name for different secrets.
+                to_mask |= {f"{name}_{number}": own[name] for name in own.keys() - variables.keys()}
+        raise _error(path, resolved.stderr, to_mask, _used_in(written.stdout or saved_copies.text_of(path), unset))
 
     unresolved = as_written.read(chosen or [path], parse) if written.returncode else json.loads(written.stdout)
     others = [file for file in chosen if file != path]
@@ -232,20 +235,20 @@ def _chosen_by_compose(compose: _Compose, variables: Mapping[str, str]) -> list[
     return listed
 
 
-def _variables(compose: _Compose, given: dict[str, str], folder: Path) -> dict[str, str]:
-    """Returns the `given` variables, with what the `.env` in `folder` adds. Raises UsageError.
+def _variables(compose: _Compose, given: dict[str, str], folder: Path, *options: str) -> dict[str, str]:
+    """Returns the `given` variables, with what the `.env` in `folder`, or an `--env-file`, adds. Raises UsageError.
 
     It does not read the user's project, so that we can mask the secrets even if Compose rejects that.
     """
-    directory = f"--project-directory={folder}"
-    listing = compose.output([directory, *tools.PRINT_VARIABLES], given, tools.EMPTY_PROJECT)
+    options = (f"--project-directory={folder}", *options)
+    listing = compose.output([*options, *tools.PRINT_VARIABLES], given, tools.EMPTY_PROJECT)
     names = set(re.findall(r"^(\w+)=", listing, re.MULTILINE)) - given.keys()
     if not names:
         return given
     # The listing does not show where a value of several lines ends. So we pass the variables to a service, and read
     # their values as JSON. A line of such a value that only looked like a variable gets no value.
     project = {"services": {"all": {"image": "none", "environment": sorted(names)}}}
-    printed = compose.output([directory, *_PRINT_INPUT], given, json.dumps(project))
+    printed = compose.output([*options, *_PRINT_INPUT], given, json.dumps(project))
     added = json.loads(printed)["services"]["all"].get("environment", {})
     return {name: value.replace("$$", "$") for name, value in added.items() if value is not None} | given
 

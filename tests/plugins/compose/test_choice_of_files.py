@@ -85,10 +85,20 @@ def test_the_part_of_a_password_that_compose_takes_for_a_variable_is_not_shown()
     assert ("TAG" in notes, "single quotes" in notes, "Zr51kWx9qLm2" in notes) == (True, True, False)
 
 
-def test_an_error_hides_the_secrets_of_an_included_project() -> None:
-    included = {"db/c.yaml": "services: {db: {image: db, ports: ['${DB_PASSWORD}']}}"}
-    write(included | {"compose.yaml": "include: [db/c.yaml]", "db/.env": "DB_PASSWORD=Vq83mTz0pLw6"})
-    with pytest.raises(UsageError, match="Compose rejected") as caught:
+@pytest.mark.parametrize(
+    ("entry", "env_file"),
+    [
+        ("db/c.yaml", "db/.env"),
+        ("{path: db/c.yaml, env_file: db.env}", "db.env"),
+        ("{path: db/c.yaml, project_directory: home}", "home/.env"),
+    ],
+)
+def test_an_error_hides_the_secrets_of_an_included_project(entry: str, env_file: str) -> None:
+    """Another included project has a variable of the same name."""
+    write({"api/c.yaml": "services: {api: {image: api}}", "api/.env": "DB_PASSWORD=Zr51kWx9qLm2"})
+    write({"db/c.yaml": "services: {db: {image: db, ports: ['${DB_PASSWORD}']}}", env_file: "DB_PASSWORD=Vq83mTz0pLw6"})
+    write({"compose.yaml": f"include: [api/c.yaml, {entry}]"})
+    with pytest.raises(UsageError, match="invalid containerPort") as caught:
         file.read(Path("compose.yaml"))
     assert "Vq83mTz0pLw6" not in str(caught.value)
 
