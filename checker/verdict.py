@@ -443,16 +443,23 @@ def check(
     history.on_progress = on_progress
     try:
         with contextlib.nullcontext() if guarantees else gc_paused():  # User code may create cycles.
-            table = load(history)
-            saved_policy = table.run.warning_policy
-            if policy is not None:
-                for own in (table, *table.groups.values()):  # each group has its own copy of the `run` op
-                    own.run.warning_policy = policy
-            verdict = check_table(table, history.path, History(history.path), guarantees)
+            return _check_history(history, guarantees, policy)
     except InvalidValue as error:
         # The table knows ops only by their index, but the user needs a line of the file.
         line = None if error.index is None else history.line_of(error.index)
         raise HistoryError(history.path, line, str(error)) from None
+
+
+def _check_history(
+    history: History, guarantees: custom.CustomGuarantees | None, policy: WarningPolicy | None
+) -> Verdict:
+    """Does the work of `check`. The table is garbage once this returns, so the next collection frees it."""
+    table = load(history)
+    saved_policy = table.run.warning_policy
+    if policy is not None:
+        for own in (table, *table.groups.values()):  # each group has its own copy of the `run` op
+            own.run.warning_policy = policy
+    verdict = check_table(table, history.path, History(history.path), guarantees)
     verdict.notes[:0] = history.notes
     verdict.policy_options = table.run.warning_policy.options_replacing(saved_policy)
     return verdict

@@ -3,7 +3,8 @@
 Start reading at `table`. `checker.loading` fills the table.
 
     table, fact, intervals            the table, its entries, and sets of times
-    record, reads, sources            the validated ops, and the functions that turn them into facts
+    record, client_ops, reads         the validated ops
+    sources                           the functions that turn them into facts
     faults, sizes, dns, forgetting/   what the faults did, and how severe they were
     servers, restarts, leaderships    what the servers reported
     members, replicas, services       who votes, who can replace a primary, and what supports the cluster

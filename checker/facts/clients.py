@@ -16,7 +16,7 @@ have no class either, because they may fail on purpose.
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from operator import attrgetter
@@ -74,10 +74,9 @@ def by_name(table: Table) -> dict[str, list[Op]]:
     """
     if table is not table.root:
         return by_name(table.root)
-    ops, servers = defaultdict(list), {None, *table.run.ensemble}
-    for op in table.record.clients:
-        ops[op.f].append(op)
-    for op in chain(table.record.reads.first_by_server.values(), table.record.clients):
+    ops, servers = table.record.clients.by_name, {None, *table.run.ensemble}
+    suspects = () if table.record.clients.servers.keys() <= servers else table.record.clients
+    for op in chain(table.record.reads.first_by_server.values(), suspects):
         if op.server not in servers and op.f in BUILT_IN:
             raise InvalidValue(f'"server" must be a host in the run\'s ensemble, not {op.server!r}', op.index)
     for f, named in ops.items():
@@ -92,16 +91,44 @@ def of_class(table: Table, op_class: OpClass) -> list[Op]:
     return merged(ops for f, ops in by_name(table).items() if class_of(f, table.run) == op_class)
 
 
+@derived
+def unsuccessful(table: Table, *op_classes: OpClass) -> list[Op]:
+    """Returns the answers `fail` and `info` to the client ops of these classes, in history order."""
+    names = {f for f in by_name(table) if class_of(f, table.run) in op_classes}
+    return [op for op in table.record.clients.unsuccessful if op.f in names]
+
+
 def served_at(table: Table, host: str) -> Iterator[int]:
     """Yields the times at which a server answered any request of a client with `ok`, in no particular order."""
-    others = (op.time for op in table.record.clients if op.server == host and op.type == "ok")
+    others = table.record.clients.served_at.get(host, ())
     return chain(others, table.record.reads.of_server(table.record.reads.times, host))
+
+
+def first_served(table: Table, host: str, since: int, until: int) -> int:
+    """Returns when a server first answered a client with `ok` between two times, or `until` if it did not."""
+    others, reads = table.record.clients.served_at.get(host, ()), table.record.reads
+    position = bisect_left(others, since)
+    until = min([until, *others[position : position + 1]])
+    try:
+        return reads.times[reads.servers.index(host, bisect_left(reads.times, since), bisect_left(reads.times, until))]
+    except ValueError:
+        return until
 
 
 def merged(parts: Iterable[list[Op]]) -> list[Op]:
     """Merges lists of ops that are each in history order into one list in history order."""
     lists = [part for part in parts if part]
-    return lists[0] if len(lists) == 1 else sorted(chain(*lists), key=attrgetter("index"))
+    if len(lists) <= 1:
+        return lists[0] if lists else []
+    # One list usually has nearly all ops. Copying it in slices is much faster than looking at each of them.
+    longest, index = max(lists, key=len), attrgetter("index")
+    ops, position = [], 0
+    for op in sorted(chain(*(part for part in lists if part is not longest)), key=index):
+        start, position = position, bisect_left(longest, op.index, position, key=index)
+        ops += longest[start:position]
+        ops.append(op)
+    ops += longest[position:]
+    return ops
 
 
 def unknown_names(table: Table) -> dict[str, int]:

@@ -30,17 +30,12 @@ class Reads:
         self.waiting: dict[Process, Op] = {}
         """Each client's earliest `invoke` that has no answer yet."""
         self.first_by_server: dict[str | None, Op] = {}
-        self.last: Op | None = None
-        self.taken = 0
-        """How many ops `take` has taken."""
 
     def take(self, op: Op) -> bool:
         """Adds the next `read` op. Returns False for an answer that is no hit, which the caller has to keep."""
-        self.last = op
         first = self.first_by_server.setdefault(op.server, op)
         if op.type == "invoke":
             self.waiting.setdefault(op.process, op)  # an answer may belong to the earliest of several
-            self.taken += 1
             return True
         invoke = self.waiting.pop(op.process, None)
         key, result = op.value if type(op.value) is list and len(op.value) == 2 else (None, None)
@@ -50,7 +45,6 @@ class Reads:
             self.invoked_at.append(invoke.time if invoke else -FOREVER)
             self.keys.append(key)
             self.servers.append(first.server)  # one string for all of the server's hits
-            self.taken += 1
             return True
         if invoke:
             self.invokes[op.index] = invoke

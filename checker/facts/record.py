@@ -11,8 +11,9 @@ from sys import intern
 from msgspec.structs import replace
 
 from onethrone._migrations import histories
+from onethrone.checker.facts.client_ops import ClientOps
 from onethrone.checker.facts.reads import Reads
-from onethrone.checker.history import Op, Process
+from onethrone.checker.history import Op
 from onethrone.checker.model.extensions import add_plugin
 from onethrone.checker.model.schema import CpuUse, CpuWait, End, InvalidValue, Reconfigure, RunOp
 
@@ -36,10 +37,9 @@ class HistoryRecord:
         self.cpu_reports: list[Op] = []
         """The ops `cpu-wait` and `cpu-use`, sorted by time. They change no fact, so they are not among `events`."""
         self.longest_cpu_report_ns = 0
-        self._last_cpu_report = first
         self.remarks: list[Op] = []
         """The other ops of hosts, nemesis and controller, such as `status` and `complaint`, with untyped values."""
-        self.clients: list[Op] = []
+        self.clients = ClientOps()
         """The ops of clients, except for those that `reads` takes."""
         self.reads = Reads()
         self.end: Op | None = None
@@ -47,7 +47,9 @@ class HistoryRecord:
         """For a run in progress, the time in ns up to which all reports are assumed to have arrived."""
         self.unreadable_at: int | None = None
         """If malformed ops were skipped, the time in ns of the last op before the first of them."""
-        self._asked: dict[Process, int] = {}
+        self.last = first
+        """The last op that was added, with its untyped value."""
+        self._count = 1
         self._changes: dict[str, list[Op]] = {}
         if (first.process, first.f) != ("controller", "run"):
             raise InvalidValue('the first op must be "run", from the process "controller"', first.index)
@@ -59,20 +61,13 @@ class HistoryRecord:
         self.run: RunOp = self.first.value
 
     def __len__(self) -> int:
-        return 1 + len(self.events) + len(self.cpu_reports) + len(self.remarks) + len(self.clients) + self.reads.taken
-
-    @property
-    def last(self) -> Op:
-        """The last op of the file."""
-        lasts = [*self.events[-1:], self._last_cpu_report, *self.remarks[-1:], *self.clients[-1:]]
-        return max([self.first, *lasts, self.reads.last or self.first], key=lambda op: op.index)
+        return self._count
 
     @property
     def recorded_until(self) -> int:
         """The time until which the controller was certainly recording, in ns. The last op may be a late report."""
-        ops = chain(
-            [self.first], self.events, self.cpu_reports, self.remarks, self.clients, self.reads.waiting.values()
-        )
+        of_clients = chain(*self.clients.by_name.values(), self.reads.waiting.values())
+        ops = chain([self.first], self.events, self.cpu_reports, self.remarks, of_clients)
         return max(chain((op.earliest for op in ops), self.reads.times))
 
     @property
@@ -93,25 +88,17 @@ class HistoryRecord:
                         'this op comes after "end", which must be the last op; remove it, '
                         'or move "end" to the last line'
                     )
-                if type(op.process) is int:
+                if isinstance(op.process, int):
                     if op.f != "read" or not self.reads.take(op):
-                        self._keep_client_op(op)
+                        self.clients.add(op)
                     if op.via and histories.PLUGIN_OF_ROUTED_CLIENT not in self.run.plugins:
                         add_plugin(self.run, histories.PLUGIN_OF_ROUTED_CLIENT)
                 else:
-                    self._add(replace(op))
+                    self._add(replace(op, process=intern(op.process), f=intern(op.f)))
             except InvalidValue as error:
                 raise InvalidValue(str(error), op.index) from None
-
-    def _keep_client_op(self, op: Op) -> None:
-        """Adds an op to `clients`. It shares equal fields with earlier ops, which saves two fifths of its memory."""
-        op.f, op.server = intern(op.f), op.server and intern(op.server)
-        if type(op.value) is int:
-            if op.type == "invoke":
-                self._asked[op.process] = op.value
-            elif (asked := self._asked.pop(op.process, None)) == op.value:
-                op.value = asked
-        self.clients.append(op)
+            self.last = op
+            self._count += 1
 
     def _add(self, op: Op) -> None:
         """Parses the value of a non-client op in place, and adds the op to `events`, `cpu_reports` or `remarks`."""
@@ -122,7 +109,6 @@ class HistoryRecord:
         if kind is CpuWait or kind is CpuUse:
             insort(self.cpu_reports, op, key=attrgetter("time"))
             self.longest_cpu_report_ns = max(self.longest_cpu_report_ns, op.value.span_ns)
-            self._last_cpu_report = op
             return
         if kind is RunOp:
             raise InvalidValue('this is a second "run" op, but a history can contain only one run')

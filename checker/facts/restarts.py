@@ -19,7 +19,6 @@ The rules:
 from __future__ import annotations
 
 import re
-from bisect import bisect_left
 from collections import defaultdict
 from typing import Final
 
@@ -59,7 +58,7 @@ def closed_ports(table: Table) -> Rows:
 def _refusals(table: Table) -> dict[str | None, list[int]]:
     """Maps each server to the times at which a client found its port closed."""
     times = defaultdict(list)
-    for op in filter(found_port_closed, table.record.clients):
+    for op in filter(found_port_closed, table.record.clients.unsuccessful):
         times[op.server].append(op.time)
     return times
 
@@ -107,13 +106,7 @@ def head_start(table: Table, host: str, starting: Intervals, deadline_ns: int, v
 @derived
 def silent(table: Table, host: str) -> Intervals:
     """Returns the times from each restart of a server until it first served any request of a client."""
-    if not lives(table, host):
-        return Intervals()
-    served_at = sorted(clients.served_at(table, host))
-    served_at.append(FOREVER)
-    return Intervals(
-        (since, min(until, served_at[bisect_left(served_at, since)])) for since, until in lives(table, host)
-    )
+    return Intervals((since, clients.first_served(table, host, since, until)) for since, until in lives(table, host))
 
 
 def _boot_time(table: Table, host: str, since: int, view: View) -> Intervals:

@@ -25,8 +25,8 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections import ChainMap, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, islice, takewhile
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -118,7 +118,9 @@ class Values:
         self.unanswered: list[tuple[Op, Op]] = []
         self.answered = 0
         self._add_creates(ops.get("create", []))
-        self.commits = dict(self.acknowledged)
+        self._read_first: dict[int, Op] = {}
+        """The few commits that are reads."""
+        self.commits: Mapping[int, Op] = ChainMap(self._read_first, self.acknowledged)
         self._all_tried, self._listed = as_ranges(self.tried), Intervals()
         # A plug-in's clients may store their values in the same key or table as ours.
         storing = [op_type.f for op_type in table.extensions(ClientOpType) if op_type.stores_value]
@@ -175,8 +177,8 @@ class Values:
         tried = self._all_tried - as_ranges(later)
         genuine, untried = listed & tried, listed - tried - self._of_others
         for value in _numbers(genuine - self._listed):
-            if self.commits.get(value, ok).index >= ok.index:
-                self.commits[value] = ok
+            if (self._read_first.get(value) or self.acknowledged.get(value, ok)).index >= ok.index:
+                self._read_first[value] = ok
         self._listed |= genuine
         if untried:
             total = sum(end - first for first, end in untried)
@@ -188,12 +190,12 @@ class Values:
         self.answered += len(reads.keys)
         columns = zip(reads.indexes, reads.invoked_at, reads.keys, reads.servers, strict=True)
         for position, (index, invoked_at, key, server) in enumerate(columns):
-            commit = self.commits.get(key)
+            commit = self._read_first.get(key) or self.acknowledged.get(key)  # far faster than `commits.get`
             if commit is not None and commit.index < index:
                 if commit.time < invoked_at:
                     self.fresh[server].append(position)
             elif key in self.tried and self.tried[key].index < index:
-                self.commits[key] = reads.answer(position)
+                self._read_first[key] = reads.answer(position)
             else:
                 self.phantoms.append(Phantom(reads.answer(position), 1, [key]))
 
@@ -319,7 +321,7 @@ def repeats(table: Table) -> Iterator[tuple[Op, list[int]]]:
             yield read, written
 
 
-def _missing(table: Table, commits: dict[int, Op]) -> Iterator[LostValues]:
+def _missing(table: Table, commits: Mapping[int, Op]) -> Iterator[LostValues]:
     """Yields each final read that lacks values which were committed, according to `commits`, before the read began."""
     for invoke, answer, listed, lacking in final_reads(table):
         applied_until = invoke.index

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import chain, pairwise
+from itertools import pairwise
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -103,10 +103,15 @@ def acknowledgements(table: Table) -> list[Op]:
 
 
 @derived
+def acknowledged_at(table: Table) -> list[int]:
+    """Returns the times of the `acknowledgements`, sorted."""
+    return sorted([op.time for op in acknowledgements(table)])
+
+
+@derived
 def served(table: Table) -> Intervals:
     """Returns the times in which the group kept acknowledging writes, through any server."""
-    times = sorted([op.time for op in acknowledgements(table)])
-    gap_ns = _gap_ns(table)
+    times, gap_ns = acknowledged_at(table), _gap_ns(table)
     gaps = [(last + 1, time) for last, time in pairwise([-FOREVER - 1, *times, FOREVER]) if time - last > gap_ns]
     return ALWAYS - Intervals(gaps)
 
@@ -159,7 +164,9 @@ def attempts(table: Table, since: int, until: int) -> list[Attempt]:
 def failed_through(table: Table) -> dict[str | None, Intervals]:
     """Maps each server to the instants at which the attempts through it began whose answer was not `ok`."""
     began = defaultdict(list)
-    unlucky = {op.process for op in _ops(table) if op.type in ("fail", "info")}
+    unlucky = {op.process for op in clients.unsuccessful(table, "write", "conditional", "connect")}
+    if not unlucky:
+        return {}
     for invoke, answer in paired(op for op in _ops(table) if op.process in unlucky):
         if answer and answer.type != "ok":
             began[invoke.server].append((invoke.time, invoke.time + 1))
@@ -168,7 +175,7 @@ def failed_through(table: Table) -> dict[str | None, Intervals]:
 
 def failed_connections(table: Table) -> list[Attempt]:
     """Returns the writers' failed attempts to connect."""
-    return list(paired(op for op in _ops(table) if op.f == "connect"))
+    return list(paired(clients.of_class(table, "connect"))) if _ops(table) else []
 
 
 def longest_wait(table: Table, since: int, until: int) -> Span | None:
@@ -180,8 +187,7 @@ def longest_wait(table: Table, since: int, until: int) -> Span | None:
     """
     if not _writes(table):
         return None
-    others = chain(clients.of_class(table, "read"), clients.of_class(table, "connect"))
-    errors = [op for op in others if op.type in {"fail", "info"} and op.f != clients.FINAL_READ]
+    errors = [op for op in clients.unsuccessful(table, "read", "connect") if op.f != clients.FINAL_READ]
     ops = clients.merged([_writes(table), errors, clients.final_invokes(table)])
     names = {f for f in clients.by_name(table) if clients.class_of(f, table.run) in ("write", "conditional")}
     longest, began, under_way = (0, since), FOREVER, 0
@@ -207,6 +213,8 @@ def longest_routed_wait(table: Table) -> int | None:
 
 def routed_waits(table: Table) -> list[Span]:
     """Returns the spans from each write of the routed client until its next acknowledgment, or its last op."""
+    if not table.record.clients.routed:
+        return []
     ends, began = dict[int, int](), FOREVER
     for op in (op for op in _writes(table) if op.via):
         began = min(began, op.time)

@@ -220,7 +220,7 @@ def _aborted(table: Table) -> Iterator[tuple[Op, list[int]]]:
     """
     known = values.of(table)
     ops, proven = {}, defaultdict(list)
-    for value in sorted(known.failed.keys() & known.commits.keys()):
+    for value in sorted(value for value in known.failed if value in known.commits):
         fail = known.failed[value]
         if table.run.dirty_reads:
             reads = (read.answer for read in values.final_reads(table) if value in read.values)

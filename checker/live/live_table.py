@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from onethrone.checker.facts import clients, dns, restarts, writes
+from onethrone.checker.facts.client_ops import ClientOps
 from onethrone.checker.facts.intervals import ALWAYS, FOREVER, Intervals, Span
 from onethrone.checker.facts.record import HistoryRecord
 from onethrone.checker.facts.table import Table, last_until
@@ -127,14 +128,14 @@ class LiveTable:
         for condition in self.conditions:
             condition.add_client_op(op)
         if restarts.found_port_closed(op) and self._lacks_role(op.server):
-            record.clients.append(op)
+            record.clients.add(op)
             self._table = None
         op_class = clients.class_of(op.f, record.run)
         is_writer = op_class == "connect" and (self.tried_at or not record.run.workload)
         if not (op_class == "write" or is_writer or (op_class == "conditional" and op.type in ("ok", "info"))):
             return
         if op.type == "ok" or not self.tried_at or (op.type == "fail" and self.before_faults is None):
-            record.clients.append(op)
+            record.clients.add(op)
         if not self.tried_at:
             self._table = None
         if op.type == "invoke" or op_class == "conditional":  # only its answer shows that it was not refused
@@ -254,7 +255,8 @@ class LiveTable:
             record.cpu_reports = [op for op in record.cpu_reports if op.time > then]
         if self._needs_past(table):
             return
-        record.clients = [op for op in record.clients if not restarts.found_port_closed(op)][-1:] or record.clients[-1:]
+        ops = list(record.clients)
+        record.clients = ClientOps([op for op in ops if not restarts.found_port_closed(op)][-1:] or ops[-1:])
         if table.ops("reconfigure") or table.when("data").may or table.run.replication:
             return  # these leave facts that depend on old reports
         if any(condition.needs_all_events for condition in self.conditions):

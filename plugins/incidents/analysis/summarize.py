@@ -35,7 +35,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.history import Op, read
 from onethrone.harness.report.changes.record import LeaderChange
 from onethrone.harness.results.timeline.timeline import Timeline
 from onethrone.harness.results.timeline.transitions import ServerTransition
@@ -83,11 +83,11 @@ def leader_changes_in_logs(ops: Iterable[Op]) -> list[LeaderChange]:
 
 
 def summarize_ops(ops: Iterable[Op]) -> Incident:
-    """Returns the summary of a history's ops, which may be in file order rather than in chronological order."""
+    """Returns the summary of an imported history's ops. The importer writes them in time order, so they can stream."""
     timeline, signs, incident = Timeline(window_ns=0), ClueIndex(), Incident()
     groups: dict[str | None, _Group] = {}
     steps = ClockSteps()
-    for op in ordered(op for op in ops if isinstance(op.process, str)):
+    for op in ops:
         if len(incident.leaders) + len(incident.gaps) >= LEADERS_MAX:
             incident.is_complete = False
             break

@@ -44,7 +44,7 @@ from typing import Any, NamedTuple
 
 import tomli_w
 
-from onethrone.checker.history import History, ordered, read
+from onethrone.checker.history import History, read
 from onethrone.checker.model.extensions import parse_run
 from onethrone.checker.model.schema import RunOp
 from onethrone.checker.text.plural import plural
@@ -225,7 +225,7 @@ class _Logs:
                 self._group = op.value.get("group")
                 break
         self._gaps = [gap for gap in incident.gaps if self._group in (None, gap.group)]
-        for op in islice(ordered(history), EVENTS_MAX):
+        for op in islice(history, EVENTS_MAX):
             if isinstance(op.process, str) and op.process in self._own:
                 self._add(op.process, op.f, op.time / 1e9, op.value or {})
 
