@@ -54,14 +54,16 @@ TYPES_MAX = 12
 
 
 class Disturbance(NamedTuple):
-    """A way to disturb a candidate. `text` describes it, and `leases` is its length."""
+    """A way to disturb a candidate. `text` describes it, and `leases` is its length. `then` starts just after it."""
 
     text: str
     table: FaultTable
     leases: float
+    then: Disturbance | None = None
 
     def __str__(self) -> str:
-        return self.text.format(length=f"{self.leases:g} leases")
+        text = self.text.format(length=f"{self.leases:g} leases")
+        return f"{text}, and {self.then}" if self.then else text
 
 
 def _one_request(text: str, how: str, leases: float = 0.5) -> Disturbance:
@@ -93,6 +95,10 @@ AT_REQUESTS = (
     _all_requests("delay all replies", DELAY_REPLY, LONG),
 )
 """The sweep tries each one at all targets before the next, so those that differ most from each other come first."""
+LAST_REPLY_LATE = _one_request("delay the reply by {length}", DELAY_REPLY)._replace(
+    then=_all_requests("lose all later requests", LOSE_REQUEST, 1.5)
+)
+"""A late reply does no harm while the next renewal corrects what the candidate has concluded from it."""
 AT_ANY_TIME = (
     _plain("kill", MEDIUM),
     _plain("stop", MEDIUM),
@@ -218,7 +224,7 @@ class ExperimentCatalog:
 
     def sweep(self, targets: Sequence[RequestTarget]) -> list[Experiment]:
         """Returns an experiment for each fault at each target."""
-        pairs = itertools.product(self._allowed(AT_REQUESTS), targets)
+        pairs = itertools.product(self._allowed((*AT_REQUESTS, LAST_REPLY_LATE)), targets)
         return [self._at_request(target, fault) for fault, target in pairs if _fits(fault, target)]
 
     def outage_series(self) -> list[Experiment]:
@@ -295,6 +301,8 @@ class ExperimentCatalog:
             "within_s": round(within_s, 3),
         }
         hit = self._table(fault, situation.begins_s) | {"targets": REPORTER, "when": when}
+        if fault.then:
+            more = [self._table(fault.then, STEP_S) | {"id": "then", "with": "hit", "targets": "@hit"}, *more]
         # Rivals are back while the fault lasts, so that they can take over.
         setup = [_until(each, situation.begins_s + target.after_s + 1) for each in situation.setup]
         request = target.request.name + (f" no. {target.nth}" if target.nth > 1 else "")
@@ -339,7 +347,9 @@ def _by_type(situation: Situation, seen: Sequence[SeenRequest]) -> dict[str, lis
 
 
 def _fits(fault: Disturbance, target: RequestTarget) -> bool:
-    """Returns False if the request cannot fail, or if the fault would stop or pause a candidate that is stopping."""
+    """Returns False if the fault is impossible or pointless at this request."""
+    if fault is LAST_REPLY_LATE:  # only a reply that grants or renews the lock starts a deadline
+        return target.situation.role == WINNER or (target.request.was_working and target.situation.role != LEAVER)
     if fault.table.get("how") == ERROR:
         return target.request.can_fail
     return target.situation.role != LEAVER or fault.table["type"] not in ("stop", "pause")

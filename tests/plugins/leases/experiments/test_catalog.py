@@ -85,9 +85,19 @@ def test_the_sweep_has_every_fault_that_fits_a_request():
     catalog = ExperimentCatalog(CANDIDATES, 4)
     names = [experiment.name for experiment in catalog.sweep(catalog.targets(SEEN))]
 
-    assert sum(name.startswith("holder: at renew no. 3, ") for name in names) == len(AT_REQUESTS)
+    assert sum(name.startswith("holder: at renew no. 3, ") for name in names) == len(AT_REQUESTS) + 1
     assert not [name for name in names if "join" in name and "error" in name]
     assert not [name for name in names if name.startswith("leaving holder") and "pause" in name]
+
+
+def test_a_late_reply_is_also_tried_as_the_last_one_that_a_holder_or_a_winner_gets():
+    catalog = ExperimentCatalog(CANDIDATES, 4)
+    experiments = [each for each in catalog.sweep(catalog.targets(SEEN)) if "later requests" in each.name]
+
+    assert [each.role for each in experiments] == ["holder", "winner of a free lock"]
+    late, lost, _ = experiments[0].schedule.faults
+    assert (late.params["how"], lost.params["how"]) == ("delay-reply", "lose-request")
+    assert late.at_s < lost.at_s < late.at_s + late.for_s < late.at_s + 4 < lost.at_s + lost.for_s
 
 
 @pytest.mark.parametrize(("candidates", "lease_s"), [(CANDIDATES, 4), (CANDIDATES[:2], 0.5), (CANDIDATES, 600)])
