@@ -322,11 +322,6 @@ def saved_violation_fails(code: str, *, is_enforced: bool, is_promoted: bool) ->
     return is_enforced or is_promoted or level_of(code, is_ruled_out=False) == "failure"
 
 
-def can_be_warning(code: str) -> bool:
-    """Returns True if a finding with this code is a warning in some runs."""
-    return "warning" in _levels_of(code)
-
-
 # ---- other names -----------------------------------------------------------------------------------------------------
 
 

@@ -92,6 +92,7 @@ class Table:
         self.uncertainties: list[Uncertainty] = []
         self.cache: dict[object, Any] = {}
         self._facts: dict[str, dict[Fact, Extent]] = defaultdict(dict)
+        self._hosts: dict[str, set[str]] = defaultdict(set)
         self._unions: dict[object, Extent] = {}
 
     def extensions[E: HistoryExtension](self, kind: type[E]) -> list[E]:
@@ -107,6 +108,7 @@ class Table:
             if extent.may:
                 extents[fact].append(extent)
         for fact, parts in extents.items():
+            self._hosts[fact.kind].add(fact.host)
             of_kind = self._facts[fact.kind]
             of_kind[fact] = Extent.union([*parts, of_kind[fact]] if fact in of_kind else parts)
         self._unions.clear()
@@ -126,7 +128,7 @@ class Table:
 
     def hosts(self, kind: str, since: int = -FOREVER, until: int = FOREVER) -> list[str]:
         """Returns the hosts for which a fact of this kind may hold between two times, sorted by server ID."""
-        hosts = {fact.host for fact, extent in self.rows(kind) if extent.may.overlapping(since, until)}
+        hosts = (host for host in self._hosts[kind] if self.when(kind, of=host).may.overlapping(since, until))
         return sorted(hosts, key=self.run.sid)
 
     def timeline[V](

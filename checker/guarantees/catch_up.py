@@ -144,11 +144,13 @@ def _gaps(table: Table, host: str) -> Iterator[ReadGap]:
 
     A series ends when the member catches up, or when the next fault begins.
     """
-    own = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in _due(table, host)]
+    due = _due(table, host)
+    own = [one for one in _failures(table) if one.invoke.server == host and one.invoke.time in due]
     deadline_ns, label = recovery.deadline_ns(table.run), f"without an up-to-date read from {host}"
     may_refuse = table.run.leader_reads and len(values.read_at_the_end(table)) == 1
     for start, end in recovery.healed(table.written, "may"):
-        failed = [one for one in own if start <= one.invoke.time < end and _must_serve(table, host, one.answer)]
+        first, last = (bisect_left(own, time, key=attrgetter("invoke.time")) for time in (start, end))
+        failed = [one for one in own[first:last] if _must_serve(table, host, one.answer)]
         if all(may_refuse and (one.answer.f, one.answer.type) == ("read-all", "fail") for one in failed):
             continue
         while failed:

@@ -68,10 +68,6 @@ class Plan(msgspec.Struct, frozen=True, dict=True, forbid_unknown_fields=True):
         own[keys.FIELD] = keys.with_values(own.get(keys.FIELD, self.parts), others)
         return msgspec.structs.replace(self, **own)
 
-    def with_part(self, part: keys.PlanPart) -> Plan:
-        """Returns a copy of the plan with another value for a plug-in's key."""
-        return self.replace(parts=self.parts.including(part))
-
     def with_key(self, key: str, value: object) -> Plan:
         """Returns a copy of the plan with another value for a key such as "seed" or "nemesis.faults"."""
         table, _, name = key.rpartition(".")

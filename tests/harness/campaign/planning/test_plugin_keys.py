@@ -65,6 +65,6 @@ def test_an_option_overrides_only_its_own_key_even_with_the_default(size: int) -
 
 
 def test_a_regression_test_keeps_the_key_but_not_the_consent() -> None:
-    assert _rest_of_plan(Plan().with_key("hosts.make", "lab:3").with_part(AcmePart(AcmeTable(7, allow_wipe=True))))[
+    assert _rest_of_plan(Plan().with_key("hosts.make", "lab:3").replace(acme=AcmeTable(7, allow_wipe=True)))[
         "acme"
     ] == {"size": 7}
