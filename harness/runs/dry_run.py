@@ -112,7 +112,7 @@ def dry_run(plan: Plan, *, is_untrusted: bool = False, verbose: bool = False) ->
     if fixed_schedule is None:
         lines += _describe_dependence_on_hosts(is_whole)
     if not is_whole:
-        lines.append("This was a dry run, so nothing was changed. Add -v for details.")
+        lines.append("This was a dry run, so no host was changed. Add -v for details.")
     return DryRun(schedule, "\n".join(lines))
 
 
