@@ -13,7 +13,8 @@ The rules:
     So does the fault's length: under a timeout, until the cluster has reacted, or many timeouts. If the cluster can
     spare one, another follower may be down meanwhile, and then has to catch up from the affected server.
 2.  The faults come from the run's fault types, so a new fault type joins the sweep without a change here. Left out are
-    the types that affect no one server, that need a partner fault, or that destroy data for good.
+    the types that affect no one server, that change the members, or that destroy data for good. Servers look up names
+    only when they connect, so the affected server also restarts during a DNS fault.
 3.  The probe begins only when the cluster has converged, or has missed its deadline. Otherwise the probe's own faults
     could repair the damage that it is looking for.
 4.  No step reads. The workload asks each server for the latest acknowledged write whenever that server is elected or
@@ -38,6 +39,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from onethrone.nemesis import scenarios, templates
+from onethrone.nemesis.dns_rounds import DNS, MOVE
+from onethrone.nemesis.fault_types.dns import SLOW, STALE
 from onethrone.nemesis.fault_types.interface import FaultSpec, FaultTemplate
 from onethrone.nemesis.faults import FAULT_TYPES
 from onethrone.nemesis.grudges import FROM_PEERS, FROM_STORE
@@ -143,6 +146,12 @@ class SweepOptions(NamedTuple):
 class SweepRules(GeneratorRules):
     """Decides which host each role means, and how the probe makes a server necessary."""
 
+    def fault_types(self, context: Context) -> list[str]:
+        """Returns the fault types to sweep, without an address change that DNS caches would hide for too long."""
+        of_names = [DNS, MOVE] if STALE in context.answers else [DNS]
+        swept = [name for name in of_names if name in context.fault_types and context.answers]
+        return [*context.independent_fault_types, *context.supporting, *swept]
+
     def target(self, context: Context, role: str) -> str | None:
         """Returns the target word for one host of this role, or None if the cluster has no such role."""
         if role == COORDINATORS:
@@ -159,6 +168,8 @@ class SweepRules(GeneratorRules):
         if probe.shape == "split":
             target += ", follower"  # the first host of a list is the affected server
         variant = FAULT_TYPES[probe.fault_type].probe_variant
+        if probe.fault_type == DNS:  # a slow answer is still right, so it leaves no damage behind
+            variant = script.rng.choice([answer for answer in script.context.answers if answer != SLOW] or [SLOW])
         return [each._replace(targets=target, variant=variant or each.variant) for each in usable if each in suited]
 
     def weight(self, context: Context, probe: Probe) -> float:
@@ -245,7 +256,7 @@ def sweep_options(context: Context) -> SweepOptions:
     rules = context.rules(SweepRules)
     probes = [
         Probe(name, shape, role)
-        for name in dict.fromkeys([*context.independent_fault_types, *context.supporting])
+        for name in dict.fromkeys(rules.fault_types(context))
         for shape in ("", *PARTIAL_SHAPES)
         for role in ROLES
         if name == "partition" or not shape
@@ -272,6 +283,10 @@ def _write(probe: Probe, script: ScenarioScript) -> None:
         script.sleep(DETECTED / 2)  # so that the two followers lack different writes
         spec = replace(spec, targets=f"{spec.targets} except {absent}")
     fault = script.add(spec)
+    if probe.fault_type == DNS:
+        script.sleep(scenarios.BRIEF)
+        rules.restart(script, probe, fault)
+        script.sleep(seconds=context.settle_s)
     rules.hold_and_heal(script, probe, fault)
     script.converge()
     affected = f"{fault}.1" if probe.shape == "split" else fault

@@ -69,6 +69,7 @@ class NewAddress(OnServers):
         FaultTemplate(name, "follower", variant=SWAP),
     )
     usual_targets = "leader"
+    probe_variant = FRESH
     default_use = DefaultUse.SERVERS
     request = {"do": MOVE}
     moves = True

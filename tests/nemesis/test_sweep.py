@@ -46,7 +46,7 @@ def test_every_fault_type_that_can_hit_one_server_is_swept_on_every_role() -> No
     probes = [probe for name in sweep_options(VOTERS).weights if (probe := probe_named(name))]
     on_leader = {probe.fault_type for probe in probes if probe.role == "leader"}
     on_follower = {probe.fault_type for probe in probes if probe.role == "follower"}
-    assert set(VOTERS.fault_types) - on_leader == {"cold-start", "rolling-restart", "dns", "new-address"}
+    assert set(VOTERS.fault_types) - on_leader == {"cold-start", "rolling-restart"}
     assert on_leader - on_follower == {"step-down"}
     assert {probe.role for probe in probes} == {"leader", "follower"}
     assert "pause-coordinators-probe" in sweep_options(PRIMARY).weights
@@ -57,6 +57,20 @@ def test_a_clock_probe_steps_the_clock_back_by_more_than_a_deadline(seed: int) -
     fault, *_ = generator.scenario_named("clock-follower-probe").generate(ScenarioScript(random.Random(seed), VOTERS))
     assert fault.params["change"] == "jump"
     assert fault.params["offset_ms"] > 3 * 1000 * VOTERS.recovery_s
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_affected_server_starts_while_its_lookups_fail(seed: int) -> None:
+    script = ScenarioScript(random.Random(seed), VOTERS._replace(answers=("slow", "nxdomain")))
+    dns, restart, *_ = generator.scenario_named("dns-follower-probe").generate(script)
+    assert (dns.params, restart.targets) == ({"answer": "nxdomain"}, f"@{dns.id}")
+    assert restart.type in CRASH
+    assert dns.at_s < restart.at_s + restart.for_s < dns.at_s + dns.for_s - VOTERS.settle_s
+
+
+def test_addresses_change_only_if_stale_answers_expire_soon() -> None:
+    probes = sweep_options(VOTERS._replace(answers=("nxdomain",))).weights
+    assert ("dns-leader-probe" in probes, "new-address-leader-probe" in probes) == (True, False)
 
 
 def test_the_sweep_never_makes_a_server_necessary_after_destroying_its_data() -> None:

@@ -55,6 +55,8 @@ def check_probes(context: Context) -> None:
         faults = list(whole := probe.scenario.generate(script))
         if faults[1].targets.endswith(f" except @{faults[0].id}") and not faults[1].after:
             del faults[0]  # a second follower lags, and tests/nemesis/test_sweep.py has a test for that
+        if probe.fault_type == "dns":
+            del faults[1]  # the restart during the fault, for which that file has a test too
         single, restart = faults[0], faults[-1]
         failover = [fault for fault in faults[1:-1] if FAULT_TYPES[fault.type].effect in TAKES_SERVER_OUT]
         assert single.type == probe.fault_type

@@ -47,6 +47,7 @@ from onethrone.harness.campaign.jobs.extension import ElectionCounting, election
 from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.harness.results.timeline.timeline import FaultStep, InjectedFault, Timeline
+from onethrone.nemesis.dns_rounds import DNS
 from onethrone.nemesis.pairs import PAIRS
 from onethrone.nemesis.sweep import probe_named
 from onethrone.nemesis.targets import TARGETS
@@ -236,6 +237,8 @@ def _is_complete_probe(faults: list[InjectedFault], fault_type: str) -> bool:
     *earlier, last = faults
     singles = [fault for fault in earlier[:2] if fault.type == fault_type and fault.counts]
     is_restart = last.counts and bool(last.takes_down)
+    if fault_type == DNS and len(earlier) <= 2:  # that is only the restart during the fault
+        return False
     return is_restart and any(set(last.targets) <= set(single.targets) for single in singles)
 
 

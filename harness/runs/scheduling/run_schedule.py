@@ -82,7 +82,7 @@ from onethrone.nemesis.faults import FAULT_TYPES, FaultSpec, backends_of, confli
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.scenarios import SCENARIOS, scenarios_of
 from onethrone.nemesis.schedule import Mistake, Schedule, ScheduleError, TooShort
-from onethrone.nemesis.script import Context, Impossible
+from onethrone.nemesis.script import LONG_MAX_S, Context, Impossible
 from onethrone.nemesis.targets import REMOVED, TARGETS
 
 OVERHEAD_S = 12.0
@@ -628,9 +628,15 @@ def scenarios(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capa
 
 
 def generator_context(plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities) -> Context:
-    """Returns what the schedule generator would know about a run of this plan. Raises ScheduleError."""
+    """Returns what the schedule generator would know about a run of this plan. Raises ScheduleError.
+
+    The run's length is not known yet, so it has the DNS answers whose effect lasts no longer than a long fault.
+    """
     present = _capabilities_for_generator(plan, system, _available_backends(_of_servers(capabilities, ensemble)))
-    return rules_of(system).schedules(plan).context(present, run_op_value(plan, system, ensemble))
+    run = run_op_value(plan, system, ensemble)
+    costs_s = generated_schedule.allowances_s(parse_run(run))
+    answers = [answer for answer, cost_s in costs_s.items() if cost_s <= LONG_MAX_S]
+    return rules_of(system).schedules(plan).context(present, run)._replace(answers=answers)
 
 
 def _describe_lack(lack: Impossible, impossible: Mapping[str, str]) -> str:

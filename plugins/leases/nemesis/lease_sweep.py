@@ -31,6 +31,9 @@ PROBE_LEASES, PROBE_EXTRA_S = 7, 2.0
 class LeaseSweep(SweepRules):
     """The roles and the probe of the sweep in a lease test."""
 
+    def fault_types(self, context: Context) -> list[str]:
+        return [*context.independent_fault_types, *context.supporting]
+
     def target(self, context: Context, role: str) -> str | None:
         if role == COORDINATORS:
             return STORE_LEADER if roles_in(context).stores else None
