@@ -114,6 +114,8 @@ def bug_of(name: str, library: str, recipe: libraries.Recipe) -> Bug:
         # The unchanged system has bugs too. The search must go on after those, and their control would fail anyway.
         if is_planted and findings.match(run.verdict, Timeline.of(history.read(run.folder))):
             return False
+        if mutant.faults and set(mutant.faults).isdisjoint(run.verdict.counts["faults_verified"]):
+            return False
         return not (mutant.violates and set(mutant.violates).isdisjoint(run.verdict.violated))
 
     return Bug(

@@ -58,6 +58,8 @@ class Mutant(msgspec.Struct, forbid_unknown_fields=True):
     minutes: int = CAMPAIGN_MINUTES
     violates: list[str] = []
     """The guarantees that this bug can violate, if the release may also have bugs of its own."""
+    faults: list[str] = []
+    """The fault types of which a run needs one to trigger this bug, if other bugs may have the same symptom."""
     expected: bool = True
     """False if campaigns are known to miss this bug."""
     affected: str = ""
