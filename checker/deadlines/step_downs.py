@@ -86,6 +86,21 @@ def _commits_through_others(table: Table, gap: StepDownGap) -> Intervals:
     )
 
 
+def _in_flight_ns(table: Table, gap: StepDownGap, view: View) -> int:
+    """Returns for how long delayed heartbeats and their replies may still arrive after the gap has begun."""
+    delay_s = 0.0
+    for fault in table.faults_at(gap.since):
+        links = [fact for fact, extent in fault.effects.items() if gap.since in extent.seen(view)]
+        is_inbound = {fact.host in gap.hosts for fact in links if _is_degraded_link_of(fact, *gap.hosts)}
+        if fault.value.size:
+            delay_s += len(is_inbound) * fault.value.size.delay_s  # once for each direction
+    return round(delay_s * 1e9)
+
+
+def _is_degraded_link_of(fact: Fact, host: str) -> bool:
+    return fact.kind == "degraded" and host in (fact.host, fact.peer)
+
+
 @derived
 def _exempt(table: Table, host: str) -> Extent:
     """Returns when a leader need not step down. A wrong wall clock is no reason, since timers need not read it."""
@@ -121,5 +136,15 @@ RULES = (
             "the last write that it acknowledges in that time."
         ),
         allowance=_commits_through_others,
+    ),
+    GapRule(
+        name="replies-in-flight",
+        applies_to=StepDownGap,
+        effect="extends",
+        label="for delayed replies",
+        when="A fault delays packets from or to the leader when the piece begins, so the leader still gets old "
+        "replies. The delay is added once for each of the two directions that it affects.",
+        allowance=lambda table, gap: gap.extra(_in_flight_ns(table, gap, "sure")),
+        uncertainty=lambda table, gap: gap.extra(_in_flight_ns(table, gap, "may") - _in_flight_ns(table, gap, "sure")),
     ),
 )

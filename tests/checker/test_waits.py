@@ -432,6 +432,21 @@ def test_a_wrong_wall_clock_does_not_allow_a_leader_to_stay(evidence, is_reporte
     assert codes == (["stale-leader"] if is_reported else [])
 
 
+@pytest.mark.parametrize(
+    ("links", "late_s", "codes"),
+    [
+        ({"n2": ["n1"]}, 1.4, []),
+        ({"n2": ["n1"]}, 1.6, ["stale-leader"]),
+        ({"n2": ["n1"], "n1": ["n2"]}, 2.9, []),
+        ({"n3": ["n1"]}, 1.4, ["stale-leader"]),
+    ],
+)
+def test_a_leader_may_stay_while_delayed_replies_still_reach_it(links, late_s, codes, tmp_path):
+    builder = isolated(30, STEPPING_DOWN_S + late_s)
+    builder.fault("f9", "delay", [{"degraded": links}], 2.5, 3.2, size={"delay_s": 1.5})
+    assert [violation.code for violation in checked(builder, tmp_path, epoch=3).violations] == codes
+
+
 @pytest.mark.parametrize("leads_s", [1, 10])
 def test_our_own_shutdown_neither_tests_nor_blames_a_leader(leads_s: float, tmp_path: Path) -> None:
     builder = led()

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import dropwhile, groupby, pairwise
 from math import inf
 
 from tests.checker.referee.answers import HELD, NOT_HELD, NOT_VIOLATED, OPEN, UNCERTAIN, VIOLATED, Answer
-from tests.checker.referee.case import ATTEMPTS, LIFE, Case, Op, Span, earliest, latest
+from tests.checker.referee.case import ATTEMPTS, LIFE, Case, Op, Span, earliest, latest, ns
 from tests.checker.referee.faults import GRAY, Facts, faults, periods, steps, with_effect
 from tests.checker.referee.levels import Finding
 from tests.checker.referee.members import Hosts
@@ -296,8 +296,23 @@ def stepping_down(case: Case) -> Iterator[Answer]:
         best_case = [Tick(m, _is_alone(case, m, host, m.sure, m.may), alone) for m in moments(case)]
         worst_case = [Tick(m, _is_alone(case, m, host, m.may, m.sure), alone) for m in moments(case)]
         asked = case.run.get("complete_reports") is False and case.those("status", by=host)
-        yield from (NOT_HELD if asked else VIOLATED for _ in late_in_best_case(case, best_case, deadline))
-        yield from (UNCERTAIN for _ in late_in_worst_case(case, worst_case, deadline))
+        for _ in late_in_best_case(case, best_case, deadline, extension=partial(_round_trip, case, is_sure=False)):
+            yield NOT_HELD if asked else VIOLATED
+        for wait in late_in_worst_case(case, worst_case, deadline):
+            if length(wait) > grown(case, wait, deadline, is_best_case=False) + _round_trip(case, wait, is_sure=True):
+                yield UNCERTAIN
+
+
+def _round_trip(case: Case, wait: Wait, *, is_sure: bool) -> float:
+    """How much faults delay a leader's heartbeat and the reply to it, when its wait begins."""
+    (leader,), total = wait[0].hosts, 0.0
+    for fault in faults(case):
+        sure, may = fault.at(wait[0].moment.since)
+        links = [fact for fact in (sure if is_sure else may) if fact[0] == "degraded"]
+        for end in (1, 2):
+            if any(link[end] == leader for link in links):
+                total += (fault.value.get("size") or {}).get("delay_s", 0)
+    return ns(total)
 
 
 def _is_alone(case: Case, moment: Moment, leader: str, against: Facts, allowances: Facts) -> bool:

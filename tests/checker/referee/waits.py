@@ -80,7 +80,7 @@ def becomes_unreliable(case: Case) -> bool:
 
 
 def late_in_best_case(
-    case: Case, ticks: Iterable[Tick], deadline: float, boots: Collection[Boot] = ()
+    case: Case, ticks: Iterable[Tick], deadline: float, boots: Collection[Boot] = (), extension=lambda wait: 0
 ) -> Iterator[Wait]:
     """The pieces that exceed the deadline even after the uncertainties."""
     unheard, failed_steps = {("unheard", host) for host in case.voters}, steps(case, "fail")
@@ -102,7 +102,7 @@ def late_in_best_case(
                 inside = length(tick for tick in counted if within(tick.moment, [period.may]))
                 lost += min(inside, cpu.wasted(case, period, deadline) - period.delay)
             lost += sum(boot.lost for boot in boots if boot.host in hosts and within(piece[0].moment, [boot.overtime]))
-            if length(counted) - lost > grown(case, piece, deadline):
+            if length(counted) - lost > grown(case, piece, deadline) + extension(piece):
                 yield piece
 
 
