@@ -128,6 +128,18 @@ def stuck_handover(run: Run) -> bool:
     return "availability" in run.verdict.violated and run.logged(line) > 0
 
 
+def unknown_leader(run: Run) -> bool:
+    """A follower served no read for long after all faults, and said that there was no leader."""
+    (catch_up,) = (result for result in run.verdict.results if result.name == "catch-up")
+    return catch_up.stats.get("longest_s", 0) > 10 and run.logged("No cluster leader", "n1") > 0
+
+
+def forgotten_joiner(run: Run) -> bool:
+    """An ovsdb leader told a server that it had joined, and then lost that uncommitted entry."""
+    lines = r"(?s)adding (\w+) [^\n]* succeeded \(already in cluster\).*truncating[^\n]*\n[^\n]*server \1 removed"
+    return run.verdict.valid is not True and run.logged(lines) > 0
+
+
 def duplicate_routes(run: Run) -> bool:
     """No leader came within the deadline, while the servers kept closing each other's routes."""
     return "convergence" in run.verdict.violated and run.logged("closed: Duplicate Route") > 40
@@ -239,6 +251,8 @@ FINDINGS: dict[str, Finding] = {
     "counts-itself": Finding(counts_itself, without="replace-member", cure="--set version=0.3.8"),
     "two-removals": Finding(two_removals, without="remove-member"),
     "nomad-handover": Finding(stuck_handover, without="step-down"),
+    "nomad-unknown-leader": Finding(unknown_leader, without="kill"),
+    "ovsdb-forgotten-joiner": Finding(forgotten_joiner, without="partition"),
     "ovsdb-full-disk": Finding(gap_after_full_disk, without="disk-full"),
     "nats-votes": Finding(nats_votes),
     "nats-two-leaders": Finding(nats_two_leaders),
