@@ -102,6 +102,19 @@ class Intervals:
             length_ns -= until - since
         return FOREVER
 
+    def after_gaps(self, since: int, length_ns: int) -> int:
+        """Returns the instant at which the time from `since` that this set does not cover starts to exceed `length_ns`.
+
+        >>> Intervals([(2, 4), (9, 20)]).after_gaps(1, 3)
+        6
+        """
+        for position in range(bisect_right(self.spans, since, key=_until), len(self.spans)):
+            start, end = self.spans[position]
+            if start - since > length_ns:
+                break
+            since, length_ns = end, length_ns - max(0, start - since)
+        return min(FOREVER, since + length_ns)
+
     def first_from(self, time: int) -> int:
         """Returns the first covered instant at or after `time`, or `FOREVER` if there is none."""
         position = bisect_right(self.spans, time, key=_until)

@@ -19,6 +19,7 @@ The rules:
 from __future__ import annotations
 
 import re
+from bisect import bisect_left, insort
 from collections import defaultdict
 from typing import Final
 
@@ -47,8 +48,9 @@ def closed_ports(table: Table) -> Rows:
     for host in table.run.ensemble:
         for since, ended_at in lives(table, host):
             until = min(ended_at, table.when("joined", of=host).may.first_from(since))
-            closed_at = max((time for time in _refusals(table.root)[host] if since <= time < until), default=since)
-            if since < closed_at <= _boot_time(table, host, since, "may").after(table.run.boot_deadline_ns):
+            refusals = _refusals(table.root)[host]
+            closed_at = max(refusals[bisect_left(refusals, since) : bisect_left(refusals, until)], default=since)
+            if since < closed_at <= _booted_for(table, host, since, table.run.boot_deadline_ns, "may"):
                 extent = Extent.exactly(Intervals([(since, closed_at)]))
                 yield Fact("booting", host), extent
                 yield Fact("absent", host), extent
@@ -56,10 +58,10 @@ def closed_ports(table: Table) -> Rows:
 
 @derived
 def _refusals(table: Table) -> dict[str | None, list[int]]:
-    """Maps each server to the times at which a client found its port closed."""
+    """Maps each server to the times at which a client found its port closed, in order."""
     times = defaultdict(list)
     for op in filter(found_port_closed, table.record.clients.unsuccessful):
-        times[op.server].append(op.time)
+        insort(times[op.server], op.time)
     return times
 
 
@@ -98,9 +100,7 @@ def head_start(table: Table, host: str, starting: Intervals, deadline_ns: int, v
         # A restart without a reported exit leaves no break in `starting`, but the new process has to boot all the same.
         # That restart is a crash, so its head start must not be certain.
         spans = [span for life in lives(table, host) for span in starting.within(*life)]
-    return Intervals(
-        (since, min(until, _boot_time(table, host, since, view).after(length_ns))) for since, until in spans
-    )
+    return Intervals((since, min(until, _booted_for(table, host, since, length_ns, view))) for since, until in spans)
 
 
 @derived
@@ -109,8 +109,8 @@ def silent(table: Table, host: str) -> Intervals:
     return Intervals((since, clients.first_served(table, host, since, until)) for since, until in lives(table, host))
 
 
-def _boot_time(table: Table, host: str, since: int, view: View) -> Intervals:
-    """Returns the times from `since` on at which nothing kept a host's server from booting at its normal speed."""
+def _booted_for(table: Table, host: str, since: int, length_ns: int, view: View) -> int:
+    """Returns when a server that restarted at `since` had had `length_ns` in which no fault slowed down its boot."""
     if view == "may" and (started := last_until(table.by_host("started")[host], since)):
         since = max(since, started.latest)
-    return Intervals(table.when(*ON_HOSTS, of=host).seen(view).gaps(since, FOREVER))
+    return table.when(*ON_HOSTS, of=host).seen(view).after_gaps(since, length_ns)

@@ -24,7 +24,7 @@ import msgspec
 from onethrone.checker.analysis import run_stats
 from onethrone.checker.facts import cpu
 from onethrone.checker.facts.conditions import conditions, expected_majority, leaders
-from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
+from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.checker.history import Op
 from onethrone.checker.model.results import SETTING, Reason, ViolationRecord
@@ -71,7 +71,7 @@ def _stands(table: Table, refusal: Op, until: int, at_most: bool) -> Span:
         return refusal.time, refusal.time + stands_ns
     hosts = cpu.with_dependencies(table, frozenset([str(refusal.process)]))
     lost = cpu.shortage(table, hosts, refusal.time, until).lost
-    return refusal.earliest, Intervals(lost.gaps(refusal.latest, FOREVER)).after(stands_ns)
+    return refusal.earliest, lost.after_gaps(refusal.latest, stands_ns)
 
 
 def _standing(

@@ -246,7 +246,7 @@ def _allowance_given(table: Table, suspect: _SuspectPeriod, stalls: list[Candida
             return pauses
         resumed = causes[0][1]
         if has_fixed_grace:
-            ended = Intervals(pauses.gaps(resumed, FOREVER)).after(lease.grace_ns)
+            ended = pauses.after_gaps(resumed, lease.grace_ns)
         else:
             ended = interrupted_work.finished_at(table, host, causes[0], pauses, until)
         return pauses | Intervals([(resumed, ended)])

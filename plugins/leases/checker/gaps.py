@@ -189,7 +189,7 @@ def _lost_turns(table: Table, gap: FailoverGap, faults: View) -> Intervals:
     lost = NEVER
     for time in sorted(time for time in times if gap.since < time < gap.until):
         counted_ns = time - gap.since - lost.length_ns
-        since = Intervals(lost.gaps(time, FOREVER)).first_from(time)
+        since = lost.after_gaps(time, 0)
         lost |= Intervals([(since, since + min(counted_ns, lease_of(table).duration_ns))])
     return lost
 

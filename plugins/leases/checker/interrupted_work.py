@@ -14,7 +14,7 @@ import statistics
 from bisect import bisect_right
 
 from onethrone.checker.facts import cpu
-from onethrone.checker.facts.intervals import FOREVER, Intervals, Span
+from onethrone.checker.facts.intervals import Intervals, Span
 from onethrone.checker.facts.table import Table, derived
 from onethrone.plugins.leases.checker.candidates import lease_of
 from onethrone.plugins.leases.checker.leaderships import CandidateLeadership, leaderships, usual_pace_ns, working
@@ -35,7 +35,7 @@ def finished_at(table: Table, host: str, pause: Span, pauses: Intervals, until: 
         return resumed
     stopped = pauses | _scheduling_delays(table, host, resumed, until)
     work_ns = unit_ns(table) + JITTER_NS + _rest_of_job_ns(table, host, pause[0], pauses)
-    return Intervals(stopped.gaps(resumed, FOREVER)).after(work_ns)
+    return stopped.after_gaps(resumed, work_ns)
 
 
 def _scheduling_delays(table: Table, host: str, since: int, until: int) -> Intervals:
