@@ -11,7 +11,8 @@ The rules:
 
 1.  A `Probe` fixes only a fault and a role. The server, the fault's parameters and the times vary with each attempt.
     So does the fault's length: under a timeout, until the cluster has reacted, or many timeouts. If the cluster can
-    spare one, another follower may be down meanwhile, and then has to catch up from the affected server.
+    spare one, another follower may be down meanwhile, and then has to catch up from the affected server. A faulty
+    disk or clock may also have to go through an election, which stores other things and uses other timers.
 2.  The faults come from the run's fault types, so a new fault type joins the sweep without a change here. Left out are
     the types that affect no one server, that change the members, or that destroy data for good. Servers look up names
     only when they connect, so the affected server also restarts during a DNS fault.
@@ -79,7 +80,7 @@ WRITES = 200
 """The number of extra writes during a fault. They are enough to need new disk blocks, and to leave a server behind."""
 SHORT_CHANCE, SHORT_TIMEOUTS = 0.15, (0.3, 0.7)
 """How often a fault ends before the cluster can react to it, and how long it then lasts."""
-SECOND_FOLLOWER_CHANCE = 0.5
+SECOND_FOLLOWER_CHANCE = ELECTION_CHANCE = 0.5
 REPLICA_REJOIN_S = 12.0
 """About how long a replica has to follow its primary again before it can be promoted."""
 
@@ -193,6 +194,12 @@ class SweepRules(GeneratorRules):
         script.maybe_linger()
         if effect not in TAKES_SERVER_OUT:
             script.sleep(DETECTED, seconds=writes / scenarios.WRITES_PER_S)  # a degraded cluster need not converge
+            if effect in ("disk", "clock") and _has_voters(script.context) and script.rng.random() < ELECTION_CHANCE:
+                script.stop(load)
+                isolation = script.maybe(PARTITION, LEADER)
+                script.sleep(DETECTED)
+                script.converge()
+                script.stop(isolation)
         elif script.rng.random() < SHORT_CHANCE:
             script.sleep(script.rng.uniform(*SHORT_TIMEOUTS))
         elif script.context.primary and probe.role == LEADER:
@@ -274,8 +281,7 @@ def _write(probe: Probe, script: ScenarioScript) -> None:
     spec = templates.generate_fault(script.rng, script.rng.choice(usable), context.detect_s)
     if len(FAULT_TYPES[spec.type].parts(spec, context.servers)) > 1:
         raise Impossible(needs="a fault that hits a single server")
-    has_voters = context.rules(ScriptRules).cluster_type(context) == Among.VOTERS and context.max_down is None
-    absent = ""
+    has_voters, absent = _has_voters(context), ""
     # A partial partition picks its other end itself, and could pick the follower that is down.
     if has_voters and script.minority > 1 and not probe.shape and script.rng.random() < SECOND_FOLLOWER_CHANCE:
         absent = rules.take_out(script, FOLLOWER, FOLLOWER)
@@ -301,6 +307,11 @@ def _write(probe: Probe, script: ScenarioScript) -> None:
     script.converge()
     rules.restart(script, probe, affected)
     script.converge()
+
+
+def _has_voters(context: Context) -> bool:
+    """Returns True if the servers elect their leader themselves, and any number of them may be out at once."""
+    return context.rules(ScriptRules).cluster_type(context) == Among.VOTERS and context.max_down is None
 
 
 def _suits_shape(context: Context, probe: Probe) -> bool:

@@ -68,6 +68,20 @@ def test_the_affected_server_starts_while_its_lookups_fail(seed: int) -> None:
     assert dns.at_s < restart.at_s + restart.for_s < dns.at_s + dns.for_s - VOTERS.settle_s
 
 
+@pytest.mark.parametrize("name", ["disk-slow-follower-probe", "clock-leader-probe"])
+def test_a_faulty_disk_or_clock_may_have_to_go_through_an_election(name: str) -> None:
+    probe = generator.scenario_named(name)
+    attempts = [probe.generate(ScenarioScript(random.Random(seed), VOTERS)) for seed in range(20)]
+    during = [
+        (fault.targets, fault.until)
+        for single, *later in attempts
+        for fault in later
+        if fault.type == "refuse" and fault.at_s + fault.for_s < single.at_s + single.for_s
+    ]
+    assert set(during) == {("leader", "converged")}
+    assert len(during) < len(attempts)
+
+
 def test_addresses_change_only_if_stale_answers_expire_soon() -> None:
     probes = sweep_options(VOTERS._replace(answers=("nxdomain",))).weights
     assert ("dns-leader-probe" in probes, "new-address-leader-probe" in probes) == (True, False)

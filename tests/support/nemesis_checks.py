@@ -15,7 +15,7 @@ from onethrone.nemesis.faults import (
 from onethrone.nemesis.pairs import DURING, FAMILIES, PAIRS, possible_pairs
 from onethrone.nemesis.recording import Recording
 from onethrone.nemesis.schedule import Schedule, mistakes, parse
-from onethrone.nemesis.script import CRASH, Context, ScenarioScript
+from onethrone.nemesis.script import CRASH, PARTITION, Context, ScenarioScript
 from onethrone.nemesis.sweep import TAKES_SERVER_OUT, probe_named, sweep_options
 from onethrone.nemesis.targets import ClusterView
 
@@ -57,6 +57,9 @@ def check_probes(context: Context) -> None:
             del faults[0]  # a second follower lags, and tests/nemesis/test_sweep.py has a test for that
         if probe.fault_type == "dns":
             del faults[1]  # the restart during the fault, for which that file has a test too
+        elif FAULT_TYPES[probe.fault_type].effect in ("disk", "clock"):  # and so has an election during the fault
+            end_s = faults[0].at_s + (faults[0].for_s or 0)
+            faults = [fault for fault in faults if not (fault.type in PARTITION and fault.at_s < end_s)]
         single, restart = faults[0], faults[-1]
         failover = [fault for fault in faults[1:-1] if FAULT_TYPES[fault.type].effect in TAKES_SERVER_OUT]
         assert single.type == probe.fault_type
