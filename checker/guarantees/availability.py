@@ -214,7 +214,8 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
         if was_skipped(table, phase) or not _had_to_accept_writes(table, began, ended):
             continue
         reason = Reason("no-recovery", f"no write was acknowledged at the end of the {RECOVERY_NAMES[phase]} phase")
-        period = next((period for period in reversed(periods) if period.since < ended), None)
+        own = (one for one in reversed(periods) if one.since < ended and not _opens_next_phase(table, one, ended))
+        period = next(own, None)
         if period is None or period.until < began:
             were_clients_isolated = table.when("no-clients").may.overlapping(began, ended)
             # A write that was already sent can still be acknowledged after the writers have paused.
@@ -227,6 +228,15 @@ def _missing_recoveries(table: Table) -> Iterator[tuple[Reason, tuple[int, int]]
             _has_failed(table, since, period.until) or not served.touches(max(period.since, began), period.until)
         ):
             yield reason, (since, period.until)
+
+
+def _opens_next_phase(table: Table, period: Gap, ended: int) -> bool:
+    """Returns True if a period began just before a phase `ended`, outlasted it, and was too brief for any write.
+
+    The last faults may be healed a moment before the next phase is recorded, and idle clients write only now and then.
+    """
+    is_brief = period.since < ended < period.until < period.since + recent_ns(table.run)
+    return is_brief and not writes.attempts(table, *period.span)
 
 
 def _is_after_final_read(table: Table, period: Gap) -> bool:

@@ -331,6 +331,15 @@ def test_each_recovery_phase_ends_with_a_write(gap: tuple[float, float], phase: 
     assert reason.startswith(f"availability: no write was acknowledged at the end of the {phase} recovery")
 
 
+@pytest.mark.parametrize(("last_write_s", "reasons"), [(34.5, []), (31, ["no-recovery"])])
+def test_a_brief_majority_at_the_end_of_a_phase_needs_no_write(last_write_s, reasons, tmp_path: Path) -> None:
+    """The majority changes twice around the start of the next phase, too briefly for idle clients to write."""
+    builder = refuse(serving((last_write_s, 35.5)), [33.9])
+    builder.fault("f1", "partition", partition("n1", "n2 n3"), begin=29, end=34.97)
+    builder.fault("f2", "partition", partition("n1", "n2 n3"), begin=35.1, end=35.2)
+    assert outcome(builder, tmp_path)[1] == reasons
+
+
 @pytest.mark.parametrize(
     ("times", "status"), [([], "not tested"), ([11, 19], "inconclusive"), (range(11, 20), "failed")]
 )
