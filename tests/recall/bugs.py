@@ -116,6 +116,8 @@ def bug_of(name: str, library: str, recipe: libraries.Recipe) -> Bug:
             return False
         if mutant.faults and set(mutant.faults).isdisjoint(run.verdict.counts["faults_verified"]):
             return False
+        if mutant.logs and not run.logged(mutant.logs):
+            return False
         return not (mutant.violates and set(mutant.violates).isdisjoint(run.verdict.violated))
 
     return Bug(

@@ -60,6 +60,8 @@ class Mutant(msgspec.Struct, forbid_unknown_fields=True):
     """The guarantees that this bug can violate, if the release may also have bugs of its own."""
     faults: list[str] = []
     """The fault types of which a run needs one to trigger this bug, if other bugs may have the same symptom."""
+    logs: str = ""
+    """A regular expression for a line that this bug makes a server log, for the same purpose."""
     expected: bool = True
     """False if campaigns are known to miss this bug."""
     affected: str = ""
