@@ -354,9 +354,12 @@ def snapshot(script: ScenarioScript) -> None:
     script.sleep(seconds=1 + min(writes / BUSY_WRITES_PER_S, 6 + writes / WRITES_PER_S))
     script.stop(load, behind)
     if script.available(CRASH) and script.rng.random() < 0.5:
-        crash = script.on("snapshot", hard_crash(script), of=behind, after=script.rng.choice((0, 0.01, 0.1)))
+        # Installing a snapshot takes several syncs. On a fast disk, a crash would hardly ever fall between them.
+        sync = 0.3
+        disk = script.maybe(("disk-slow",), behind, delay_ms=script.ms(sync))
+        crash = script.on("snapshot", hard_crash(script), of=behind, after=sync * script.rng.choice((0, 0.5, 1.5)))
         script.sleep(BRIEF)
-        script.stop(crash)
+        script.stop(disk, crash)
     script.converge()
     make_leader(script, behind)
 
