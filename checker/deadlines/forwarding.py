@@ -140,7 +140,7 @@ def unfinished(table: Table) -> Iterator[ForwardingGap]:
 
     A member that accepted any write after the last fault was healed is left out.
     """
-    last_write_at = max(writes.acknowledged_at(table)[-1:], default=0)
+    last_write_at = max((until - 1 for _, until in writes.served(table)), default=0)
     for gap in gaps(table):
         (first, answer), last = gap.failures[0], gap.failures[-1].invoke
         if answer and answer.time >= last_write_at:  # stopping the clients aborts the writes that are in progress

@@ -103,15 +103,10 @@ def acknowledgements(table: Table) -> list[Op]:
 
 
 @derived
-def acknowledged_at(table: Table) -> list[int]:
-    """Returns the times of the `acknowledgements`, sorted."""
-    return sorted([op.time for op in acknowledgements(table)])
-
-
-@derived
 def served(table: Table) -> Intervals:
     """Returns the times in which the group kept acknowledging writes, through any server."""
-    times, gap_ns = acknowledged_at(table), _gap_ns(table)
+    times = sorted([op.time for op in acknowledgements(table)])
+    gap_ns = _gap_ns(table)
     gaps = [(last + 1, time) for last, time in pairwise([-FOREVER - 1, *times, FOREVER]) if time - last > gap_ns]
     return ALWAYS - Intervals(gaps)
 
