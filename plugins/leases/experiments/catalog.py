@@ -302,7 +302,8 @@ class ExperimentCatalog:
         }
         hit = self._table(fault, situation.begins_s) | {"targets": REPORTER, "when": when}
         if fault.then:
-            more = [self._table(fault.then, STEP_S) | {"id": "then", "with": "hit", "targets": "@hit"}, *more]
+            then = {"id": "then", "targets": REPORTER, "when": when | {"after_ms": 1000 * STEP_S}}
+            more = [self._table(fault.then, situation.begins_s) | then, *more]
         # Rivals are back while the fault lasts, so that they can take over.
         setup = [_until(each, situation.begins_s + target.after_s + 1) for each in situation.setup]
         request = target.request.name + (f" no. {target.nth}" if target.nth > 1 else "")

@@ -97,7 +97,8 @@ def test_a_late_reply_is_also_tried_as_the_last_one_that_a_holder_or_a_winner_ge
     assert [each.role for each in experiments] == ["holder", "winner of a free lock"]
     late, lost, _ = experiments[0].schedule.faults
     assert (late.params["how"], lost.params["how"]) == ("delay-reply", "lose-request")
-    assert late.at_s < lost.at_s < late.at_s + late.for_s < late.at_s + 4 < lost.at_s + lost.for_s
+    assert (lost.at_s, lost.when.event, lost.when.nth) == (late.at_s, late.when.event, late.when.nth)
+    assert 0 < lost.when.after_ms / 1000 < late.for_s < 4 < lost.for_s
 
 
 @pytest.mark.parametrize(("candidates", "lease_s"), [(CANDIDATES, 4), (CANDIDATES[:2], 0.5), (CANDIDATES, 600)])
