@@ -59,7 +59,7 @@ def closed_ports(table: Table) -> Rows:
 @derived
 def _refusals(table: Table) -> dict[str | None, list[int]]:
     """Maps each server to the times at which a client found its port closed, in order."""
-    times = defaultdict(list)
+    times: dict[str | None, list[int]] = defaultdict(list)
     for op in filter(found_port_closed, table.record.clients.unsuccessful):
         insort(times[op.server], op.time)
     return times

@@ -69,7 +69,7 @@ def of_user(run: RunOp) -> list[TestedApplication]:
 @derived
 def automatic_client(table: Table) -> TestedApplication | None:
     """Returns Onethrone's own client that goes through a proxy or the Sentinels, or None if it sent no request."""
-    vias = (op.via for op in table.record.clients.routed if op.f not in OF_APPLICATIONS)
+    vias = (op.via for op in table.record.clients.routed if op.via and op.f not in OF_APPLICATIONS)
     return next((TestedApplication(via) for via in vias), None)
 
 
