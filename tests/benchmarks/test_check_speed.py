@@ -2,9 +2,7 @@
 
 Both are processor times of one new process.  It parses the lines before and after the check, and keeps no result.
 The aim is a ratio of 2.  A report or a fault costs far more than a client's op, so the ratio depends on the mix.
-We measured 1.0 with 98 % clients' ops, 2.9 with the mix of real runs, and 8.7 with little but states.  The last two
-miss the aim, and their limits only guard against getting slower.  The last ratio was 6.1 before the checker
-also tracked how restarted followers rejoin, which now takes about a third of its time.
+Only a history of little but clients' ops meets the aim.  The other two limits guard against getting slower.
 """
 
 from __future__ import annotations

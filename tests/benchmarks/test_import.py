@@ -2,8 +2,8 @@
 
 Time is processor time, so other work on the machine hardly changes it.
 
-Logs that consist only of elections miss the aim: we measured 2,360 MB for their million role changes, because the
-checker keeps all states in one table.  Their limit only guards against needing more.
+Logs that consist only of elections may take 500 MB.  They miss that limit (docs/measurements.md), because the checker
+keeps all their states in one table.
 """
 
 from __future__ import annotations
@@ -89,4 +89,4 @@ def test_200_megabytes(name: str, tmp_path: Path) -> None:
         f"\n{name}: 50 MB in {small_s:.1f} s; 200 MB in {large_s:.1f} s, {200 / large_s:.1f} MB/s, {memory_mb:.0f} MB"
     )
     assert large_s < 4 * small_s * 1.3
-    assert memory_mb <= (2600 if name == "only elections" else 300)
+    assert memory_mb <= (500 if name == "only elections" else 300)
