@@ -80,7 +80,9 @@ WRITES = 200
 """The number of extra writes during a fault. They are enough to need new disk blocks, and to leave a server behind."""
 SHORT_CHANCE, SHORT_TIMEOUTS = 0.15, (0.3, 0.7)
 """How often a fault ends before the cluster can react to it, and how long it then lasts."""
-SECOND_FOLLOWER_CHANCE = ELECTION_CHANCE = 0.5
+SECOND_FOLLOWER_CHANCE = 0.5
+ELECTION_CHANCE = 0.5
+"""How often the leader is isolated during a disk or clock fault."""
 REPLICA_REJOIN_S = 12.0
 """About how long a replica has to follow its primary again before it can be promoted."""
 

@@ -91,9 +91,9 @@ def _in_flight_ns(table: Table, gap: StepDownGap, view: View) -> int:
     delay_s = 0.0
     for fault in table.faults_at(gap.since):
         links = [fact for fact, extent in fault.effects.items() if gap.since in extent.seen(view)]
-        is_inbound = {fact.host in gap.hosts for fact in links if _is_degraded_link_of(fact, *gap.hosts)}
+        directions = {fact.host in gap.hosts for fact in links if _is_degraded_link_of(fact, *gap.hosts)}
         if fault.value.size:
-            delay_s += len(is_inbound) * fault.value.size.delay_s  # once for each direction
+            delay_s += len(directions) * fault.value.size.delay_s  # to the leader, from it, or both
     return round(delay_s * 1e9)
 
 
