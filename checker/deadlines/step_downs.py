@@ -121,7 +121,7 @@ RULES = (
         applies_to=StepDownGap,
         effect="splits",
         label="while the leader itself had a fault",
-        when="The leader is paused, degraded or shutting down, or may not be a member. A `clock` fault that "
+        when="The leader is paused, degraded or shutting down, or may not be a member. A fault that "
         "changes only its wall clock does not count.",
         allowance=lambda table, gap: _exempt(table, *gap.hosts).sure,
         uncertainty=lambda table, gap: _exempt(table, *gap.hosts).may,

@@ -510,7 +510,7 @@ class HostClockAction(Action):
             self._drift(fault_id)
             yield DRIFT_VERIFY_S
             verified["ahead_later_ms"] = clock.apply()["ahead_ms"]
-        return verified
+        return {**verified, "mode": "wall"}  # a drift is made of steps, so it leaves the monotonic clock alone too
 
     def _drift(self, fault_id: str) -> None:
         """Moves a drifting host clock by one step, and schedules the next step until the fault ends."""

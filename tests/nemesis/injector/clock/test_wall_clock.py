@@ -87,6 +87,7 @@ def off_ms(machine: Machine) -> float:
 def test_a_clock_that_was_set_is_right_again_with_the_time_that_passed(machine: Machine, offset_ms: int) -> None:
     verified = machine.ask("host-clock", fault="f1", change="jump", offset_ms=offset_ms)
     assert verified["ahead_ms"] == pytest.approx(offset_ms, abs=1)
+    assert verified["mode"] == "wall"  # so the checker still expects a leader without a quorum to step down
     assert off_ms(machine) == pytest.approx(offset_ms, abs=1)
     machine.passes(600)
     undone = machine.ask("undo", fault="f1")
