@@ -159,6 +159,17 @@ def test_the_steps_after_an_event_wait_for_it_also_in_a_repeat_by_times() -> Non
         schedule = timed(cursor.recorded())
 
 
+def test_a_follower_that_crashes_in_a_snapshot_has_a_slow_disk() -> None:
+    context = FULL._replace(fault_types=[*FULL.fault_types, "disk-slow"])
+    attempts = [SCENARIOS["snapshot"].generate(ScenarioScript(random.Random(seed), context)) for seed in range(10)]
+    crashes = [(fault, faults) for faults in attempts for fault in faults if fault.when]
+    assert crashes
+    for crash, faults in crashes:
+        (disk,) = (fault for fault in faults if fault.type == "disk-slow")
+        assert disk.targets == crash.when.server
+        assert disk.at_s <= crash.at_s < disk.at_s + disk.for_s
+
+
 def test_a_step_after_an_event_is_stretched_with_its_scenario() -> None:
     script = ScenarioScript(random.Random(1), FULL)
     script.on(ELECTED, CRASH, after=0.1)

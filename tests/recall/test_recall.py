@@ -110,11 +110,25 @@ def test_a_real_bug_needs_both_releases_and_a_report(key: str, tmp_path: Path) -
 
 
 @pytest.mark.parametrize(
-    ("keys", "finds"), [("", [TWO_LEADERS, LOST]), ('violates = ["durability"]', [LOST])], ids=["any", "violates"]
+    ("keys", "finds"),
+    [
+        ("", [TWO_LEADERS, LOST]),
+        ('violates = ["durability"]', [LOST]),
+        ('faults = ["dns", "partition"]', [TWO_LEADERS, LOST]),
+        ('faults = ["dns"]', []),
+    ],
 )
 def test_which_failed_runs_show_a_real_bug_in_a_recipe(keys: str, finds: list[str], tmp_path: Path) -> None:
     bug = bug_in_recipe(RELEASES + keys, tmp_path)
     assert [history for history in (GOOD, CUT_OFF, TWO_LEADERS, LOST) if bug.shows_in(run_of(history))] == finds
+
+
+@pytest.mark.parametrize(("logged", "is_find"), [("epoch 7 is too old", True), ("the disk is full", False)])
+def test_a_recipe_can_require_a_log_line(logged: str, is_find: bool, tmp_path: Path) -> None:
+    (tmp_path / "n2").mkdir()
+    (tmp_path / "n2" / "server.log").write_text(f"{logged}\n")
+    bug = bug_in_recipe(RELEASES + r"logs = 'epoch \d+ is too old'", tmp_path)
+    assert bug.shows_in(Run(tmp_path, run_of(LOST).verdict)) is is_find
 
 
 def test_a_run_that_looks_like_a_known_bug_can_show_a_real_bug_but_no_planted_one(tmp_path: Path) -> None:

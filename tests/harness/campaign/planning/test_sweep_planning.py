@@ -233,6 +233,18 @@ def test_a_probe_is_complete_if_its_fault_had_an_effect_and_the_server_was_resta
     assert covered.probes == {"kill-follower-probe": Reach(tried=1, reached=reached)}
 
 
+@pytest.mark.parametrize(("killed", "reached"), [("n2", 0), ("n2 n1 n2", 1)])
+def test_the_restart_during_a_dns_fault_does_not_complete_its_probe(killed: str, reached: int) -> None:
+    scenario = "dns-follower-probe.1"
+    faults = [InjectedFault("f0", "dns", 0, "verified", targets=["n2"], scenario=scenario)]
+    for number, host in enumerate(killed.split(), 1):
+        faults.append(InjectedFault(f"f{number}", "kill", number, "verified", targets=[host], scenario=scenario))
+        faults[-1].effects = [{"down": [host]}]
+    covered = Coverage()
+    covered.record_faults(faults)
+    assert covered.probes == {"dns-follower-probe": Reach(tried=1, reached=reached)}
+
+
 @pytest.mark.parametrize(("ensemble", "has_power_cuts"), [("lab:3", True), ("vms:3", False)])
 @pytest.mark.needs_plugins
 def test_the_sweep_has_power_cuts_only_on_hosts_whose_runs_have_them(ensemble: str, has_power_cuts: bool) -> None:
