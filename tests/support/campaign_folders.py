@@ -121,7 +121,7 @@ def run_of_target(target: str, *codes: str) -> tuple[str, JobOutcome]:
     return target, outcome
 
 
-def campaign_with_fast_variants(folder: Path) -> Path:
+def campaign_with_fast_variants(folder: Path, smallest_violates: str = "epochs") -> Path:
     """pysyncobj 0.3.14 fails in 1 of 2 runs and 3 of 4 fast ones, with two smallest cases.  etcd holds."""
     runs = [run_of_target("pysyncobj-fast", *codes) for codes in (FORGETS, LOSES, (), FORGETS)]
     runs += [run_of_target("pysyncobj", *FORGETS), *map(run_of_target, ("pysyncobj", "etcd", "etcd-fast"))]
@@ -130,7 +130,7 @@ def campaign_with_fast_variants(folder: Path) -> Path:
     untestable = msgspec.to_builtins(forecast.untestable(plan))
     counted_campaign(folder, WITH_FAST_VARIANTS, *runs, untestable=untestable, fault_types=forecast.fault_types(plan))
     kill = "kill (leader) for 0.5 s"
-    cases = [_case(folder, "durability", 4 * [kill], 1), _case(folder, "epochs", [kill], 3)]
+    cases = [_case(folder, "durability", 4 * [kill], 1), _case(folder, smallest_violates, [kill], 3)]
     with contextlib.closing(CampaignJournal(folder)) as journal:
         result = FollowUp(ok=True, message="Shrunk.", status="shrunk", complete=True, cases=cases)
         journal.write("count", id="g1-shrink", result=msgspec.to_builtins(result))

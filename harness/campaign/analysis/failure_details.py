@@ -177,7 +177,8 @@ class _RecheckedRun(NamedTuple):
     finding: KnownFinding | None = None
     fix: str = ""
     steps: tuple[NextStep, ...] = ()
-    violated: frozenset[str] = frozenset()
+    violated: tuple[str, ...] = ()
+    """The violated guarantees, the worst first."""
     chart: FailureChart | None = None
 
     @property
@@ -212,7 +213,7 @@ def _details(
     name = campaign / FAILURES / failure.id if groups and (shown or worst == first) else None
     is_split = any(group != totals.group(group.id) for group in failure.groups)
     of_worst = _recheck_run(campaign, worst, read_runs, None if shown else name)
-    if is_split and not of_worst.violated <= {each.name for each in guarantees}:
+    if is_split and not set(of_worst.violated) <= {each.name for each in guarantees}:
         # The run also belongs to another failure, and the known bug that it resembles may be that failure's.
         of_worst = of_worst._replace(finding=None, fix="")
     of_case = (
@@ -234,11 +235,22 @@ def _details(
         [folder for folder in saved if folder not in ("", first, worst)],
         _describe_replay(groups),
         _describe_search(shrink, cases) if shown else _describe_pending(groups, totals) or _describe_shrink(shrink),
-        of_case.finding or of_worst.finding,  # the smallest case may lack a part of the symptom
+        _known_finding(of_case if of_case.finding else of_worst, cases),  # a case may lack a part of the symptom
         _most_useful(commands),
         of_case.chart if shown else of_worst.chart,
         _missing_symptoms(campaign, failure, cases, shown) if shown and read_runs else [],
     )
+
+
+def _known_finding(run: _RecheckedRun, cases: list[SmallestCase]) -> KnownFinding | None:
+    """Returns the known bug that a run of a failure resembles, or None.
+
+    A case that violates a guarantee which this run kept may show a new bug. So that it does not look known too, the
+    finding then names its own guarantee.
+    """
+    if run.finding and run.violated and any(each.case.guarantee not in run.violated for each in cases):
+        return run.finding._replace(other_guarantee=run.finding.other_guarantee or run.violated[0])
+    return run.finding
 
 
 def _most_useful(commands: list[NextStep]) -> list[NextStep]:
@@ -413,7 +425,7 @@ def _recheck_run(
         steps.known_finding(verdict, timeline),
         steps.release_with_fix(verdict, timeline),
         tuple(steps.next_steps(run, verdict, timeline, name)),
-        frozenset(verdict.violated),
+        tuple(dict.fromkeys(violation.guarantee for violation in verdict.worst_first)),
         chart(of_group, explanation, [each for each in findings if each.group == group]),
     )
 

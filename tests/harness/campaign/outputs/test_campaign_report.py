@@ -95,6 +95,13 @@ def test_the_terminal_has_a_few_lines_and_reports_begin_with_the_systems(
         assert output.index("No violations were found.") < output.index("Failure g1") < output.rindex("Not tested")
 
 
+def test_a_known_bug_does_not_cover_a_case_that_violates_another_guarantee(tmp_path: Path) -> None:
+    campaign = campaign_with_fast_variants(tmp_path / "n", smallest_violates="convergence")
+    result = terminal.result(results.read(campaign))
+    assert 'It violates the "convergence" guarantee.' in result
+    assert "The durability violation looks like a known bug" in result
+
+
 def test_the_terminal_names_the_most_important_gap_and_no_guarantee_that_cannot_apply(tmp_path: Path) -> None:
     target, run = run_of_target("etcd")
     campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
