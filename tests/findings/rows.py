@@ -231,6 +231,11 @@ def no_good_replica(run: Run) -> bool:
     return run.logged("-failover-abort-no-good-slave") > 1 and not run.logged(r"\+switch-master")
 
 
+def no_replica_after_tilt(run: Run) -> bool:
+    """The Sentinels left TILT mode, and then found no replica to promote until the deadline had passed."""
+    return "convergence" in run.verdict.violated and run.logged(r"(?s)-tilt .*-no-good-slave", "services/*") > 0
+
+
 def stalled_streams(run: Run) -> bool:
     """Streams reported that they have no quorum, and one had no leader for 10 s."""
     return run.logged("has NO quorum, stalled") > 0 and run.outage_s > 10
@@ -253,6 +258,7 @@ FINDINGS: dict[str, Finding] = {
     "nomad-handover": Finding(stuck_handover, without="step-down"),
     "nomad-unknown-leader": Finding(unknown_leader, without="kill"),
     "ovsdb-forgotten-joiner": Finding(forgotten_joiner, without="partition"),
+    "sentinel-after-tilt": Finding(no_replica_after_tilt, without="pause", cure="--set down_after_ms=4000"),
     "ovsdb-full-disk": Finding(gap_after_full_disk, without="disk-full"),
     "nats-votes": Finding(nats_votes),
     "nats-two-leaders": Finding(nats_two_leaders),
