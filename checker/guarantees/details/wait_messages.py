@@ -48,17 +48,22 @@ def steady_leader(table: Table, wait: GapPiece) -> str | None:
 
 
 def _stragglers(table: Table, leader: str, wait: GapPiece) -> list[str]:
-    """Returns the members that had to follow `leader` when a wait's deadline passed, but did not do so steadily."""
-    since, time = wait.since, wait.overdue_at
-    hosts = []
+    """Returns the members that had to follow `leader` when a wait's deadline passed, but did not.
+
+    If all of them did at that moment, it returns those that had dropped out during the wait. That alone does not single
+    out a member, because every follower drops out when the leader is elected again.
+    """
+    time, absent, unsteady = wait.overdue_at, [], []
+    parts = parties(table, "recorded").within(wait.since, time + 1)
     for host in sorted(wait.gap.hosts - {leader}, key=table.run.sid):
-        is_excused = time in table.when("undecided", of=host).may | head_starts(table).get(host, Intervals())
-        parts = parties(table, "recorded").within(since, time + 1)
+        if time in table.when("undecided", of=host).may | head_starts(table).get(host, Intervals()):
+            continue
         follows = [host in dict(led).get(leader, ()) for _, _, led in parts]
-        has_dropped_out = any(before and not after for before, after in pairwise(follows))
-        if not is_excused and (has_dropped_out or not follows[-1]):
-            hosts.append(host)
-    return hosts
+        if not follows[-1]:
+            absent.append(host)
+        elif any(before and not after for before, after in pairwise(follows)):
+            unsteady.append(host)
+    return absent or unsteady
 
 
 def report_stragglers(table: Table, findings: Findings, leader: str, wait: GapPiece) -> None:

@@ -91,6 +91,17 @@ def test_a_late_follower_is_named(follows_at: int | None, length: str, tmp_path:
     assert "Last known roles: n1 has no leader" in str(explanation_of(builder.ops, verdict))
 
 
+def test_a_follower_that_only_took_part_in_an_election_is_not_named_with_a_late_one(tmp_path: Path) -> None:
+    builder = cluster()
+    builder.fault("f1", "partition", partition("n1", "n2 n3"), 4, 7)
+    builder.state("n1", at=6)
+    for host in ("n2", "n3"):
+        builder.state(host, at=9)
+    builder.elect("n3", epoch=2, at=9.5, voters="n2 n3")
+    builder.follow("n1", "n3", 2, at=30)
+    assert outcome(finish(builder, writes_from=10).check(tmp_path)) == [("not-following", "n1")]
+
+
 def test_a_follower_that_was_not_restarted_has_only_the_failover_deadline(tmp_path: Path) -> None:
     builder = cluster()
     builder.fault("f1", "partition", partition("n1", "n2 n3"), 5, 10)
