@@ -14,6 +14,8 @@ from tests.recall import libraries
 
 REAL = "real"
 """Stands for the library of a bug from tests/findings/README.md, which has no recipe."""
+TRIGGERED = "MUTANT made a difference"
+"""What a planted bug logs when the function `differs` makes it depart from the correct code."""
 
 Symptom = Callable[[Run], bool]
 
@@ -40,6 +42,7 @@ class Bug:
     """Whether a campaign of that length is expected to find it."""
     is_planted: bool = False
     """Whether the control is the same program with the bug switched off, rather than a fixed release."""
+    logs_its_trigger: bool = False
 
     @property
     def options(self) -> list[str]:
@@ -47,6 +50,10 @@ class Bug:
 
     def shows_in(self, run: Run) -> bool:
         return run.verdict.valid is False and (self.symptom is None or self.symptom(run))
+
+    def is_found_in(self, run: Run) -> bool:
+        """Like `shows_in`, but the bug must also have been triggered, which it cannot be in a control."""
+        return self.shows_in(run) and (not self.logs_its_trigger or run.logged(TRIGGERED, host="**") > 0)
 
 
 def resembles(title: str) -> Symptom:
@@ -132,6 +139,7 @@ def bug_of(name: str, library: str, recipe: libraries.Recipe) -> Bug:
         budget_s=mutant.minutes * 60,
         is_expected=mutant.expected,
         is_planted=is_planted,
+        logs_its_trigger=any("differs(" in edit.put.lower() for edit in mutant.edits),
     )
 
 

@@ -4,6 +4,7 @@ The rules:
 
 1.  A *find* is a failed run with the bug's symptom.  An inconclusive run is none.  Neither is a run with shortened
     timeouts whose violation is unconfirmed: the campaign repeats it with normal timeouts, and that may be a find.
+    A planted bug that logs when it is triggered must have logged that.
 2.  A campaign is interrupted at its first find, or if it overruns its length by more than `--for` allows.
     It then checks the runs that it had to stop, and those may be finds too.
 3.  The control repeats the find's plan and schedule without the bug.  For a planted bug, it passes if it is no find,
@@ -111,7 +112,7 @@ class Search:
         word = {True: PASSED, False: FAILED, "unknown": INCONCLUSIVE}[verdict.valid_in_campaign]
         attempt.runs[word] = attempt.runs.get(word, 0) + 1
         attempt.took_s = round(time.monotonic() - self._started, 1)
-        if self._bug.shows_in(run):
+        if self._bug.is_found_in(run):
             attempt.find = str(run.folder.relative_to(self._folder))
             attempt.violations = violations_of(run)
 

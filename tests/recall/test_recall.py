@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import threading
 import tomllib
 from dataclasses import replace
@@ -18,7 +19,7 @@ from tests.findings.rows import FINDINGS, HERE, Run
 from tests.recall import attempts, libraries
 from tests.recall.__main__ import FILE, RECORDED, choose, main, parse, show, unsettled
 from tests.recall.attempts import CAMPAIGN, FAILED, INCONCLUSIVE, PASSED, RUNS, Attempt
-from tests.recall.bugs import REAL_BUGS, Bug, bug_of, known_bugs
+from tests.recall.bugs import REAL_BUGS, TRIGGERED, Bug, bug_of, known_bugs
 from tests.recall.search import Search, control_result
 
 MUTANT = Bug("planted", "library", 1, "library.toml", is_planted=True)
@@ -129,6 +130,17 @@ def test_a_recipe_can_require_a_log_line(logged: str, is_find: bool, tmp_path: P
     (tmp_path / "n2" / "server.log").write_text(f"{logged}\n")
     bug = bug_in_recipe(RELEASES + r"logs = 'epoch \d+ is too old'", tmp_path)
     assert bug.shows_in(Run(tmp_path, run_of(LOST).verdict)) is is_find
+
+
+@pytest.mark.parametrize(("logged", "is_find"), [(TRIGGERED, True), ("the disk is full", False)])
+def test_a_planted_bug_that_was_not_triggered_is_not_found(logged: str, is_find: bool, tmp_path: Path) -> None:
+    (tmp_path / "services" / "sentinel1").mkdir(parents=True)
+    (tmp_path / "services" / "sentinel1" / "service.log").write_text(f"{logged}\n")
+    shutil.copy(run_of(LOST).folder, tmp_path / "history.jsonl")
+    bug = bug_in_recipe("edits = [{ file = 'a.c', find = 'a', put = '@@ || mutant_differs(\"a\")' }]", tmp_path)
+    run = Run(tmp_path, run_of(LOST).verdict)
+    assert bug.is_found_in(run) is is_find
+    assert control_result(bug, run, []) == FAILED
 
 
 def test_a_run_that_looks_like_a_known_bug_can_show_a_real_bug_but_no_planted_one(tmp_path: Path) -> None:
