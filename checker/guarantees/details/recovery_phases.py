@@ -11,6 +11,7 @@ from onethrone.checker.facts.conditions import (
     certain_majority,
     conditions,
     converged,
+    leaders,
 )
 from onethrone.checker.facts.fact import EFFECTS
 from onethrone.checker.facts.intervals import Intervals, Span
@@ -74,7 +75,11 @@ def _converged_in(table: Table, phase: str) -> bool:
         for start, end, majority in certain_majority(table).within(since, until):
             if majority is None or majority.gray:
                 continue
-            seen = converged(table, "recorded", "recorded").within(start, end) - table.when("unanswered").may
+            agreed = converged(table, "recorded", "recorded")
+            if phase == "majority" and any(fault.had_no_effect for fault in table.faults_at(start)):
+                # That shows only when the fault stops. So the run did not wait for the members that it had hit.
+                agreed |= leaders(table).where(majority.hosts.intersection)
+            seen = agreed.within(start, end) - table.when("unanswered").may
             seen -= table.when("assumed", of=majority.hosts).recorded
             for host in majority.hosts - majority.undecided:  # even a stalled one
                 seen &= table.when("joined", of=host).recorded
