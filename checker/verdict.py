@@ -494,11 +494,11 @@ def check_table(
     reasons = list(insufficient_testing.reasons(table, results))
     results |= custom.check_guarantees(guarantees or {}, ops, table)
     checked = [result for result in results.values() if result.affects_verdict]
+    reasons += _reasons_of(checked)
+    if any(reason.code == "slow-boot" for reason in reasons):  # a server that hangs cannot answer the final read either
+        reasons.sort(key=lambda reason: reason.code == "no-final-read")
     # A server that died is often the cause of the other reasons, so the summary begins with it, unless we killed it.
-    reasons = sorted(
-        [*reasons, *_reasons_of(checked)],
-        key=lambda reason: (reason.code not in _ROOT_CAUSES, reason.guarantee != "no-crash"),
-    )
+    reasons.sort(key=lambda reason: (reason.code not in _ROOT_CAUSES, reason.guarantee != "no-crash"))
     valid = combine(result.valid for result in checked)
     # Each of these may build and check a second table, so only a run that is about to pass pays for them.
     if valid is True and not reasons:

@@ -31,7 +31,10 @@ EXPLANATIONS = {
         "Look for a busy loop. To get a verdict, give each server its own core.",
     ),
     "clock-error": ("The timestamps from the hosts were too imprecise.", _QUIETER),
-    "slow-boot": ("A server took too long to start.", f"Read its log. {_QUIETER}"),
+    "slow-boot": (
+        "A server took too long to start.",
+        "Read its log, because it may have hung. If it was only slow, use a less busy machine, or fewer servers.",
+    ),
     "old-history": (
         "This history was recorded before Onethrone could check outages during gray failures.",
         "Run the same schedule again.",

@@ -38,7 +38,7 @@ def restart(builder: HistoryBuilder, host: str, at: float, follows_at: float | N
         builder.follow(host, "n3", 1, at=follows_at)
 
 
-def finish(builder: HistoryBuilder, at: int = 100, writes_from: int = 3) -> HistoryBuilder:
+def finish(builder: HistoryBuilder, at: int = 100, writes_from: int = 3, unread: str = "") -> HistoryBuilder:
     """n3 acknowledges the value 1000 + t at each second t.  Full recovery begins 1 s after `at`."""
     for second in range(writes_from, at + 2):
         builder.create(1000 + second, at=second, server="n3")
@@ -46,7 +46,8 @@ def finish(builder: HistoryBuilder, at: int = 100, writes_from: int = 3) -> Hist
         builder.phase(phase, at + delay)
     written = sorted(op.value for op in builder.ops if (op.f, op.type) == ("create", "ok"))
     for host in builder.hosts:
-        builder.read_all(host, [[value, value] for value in written], at + 2.5)
+        if host != unread:
+            builder.read_all(host, [[value, value] for value in written], at + 2.5)
     builder.end(at + 3)
     return builder
 
@@ -109,6 +110,15 @@ def test_a_late_follower_is_named(follows_at: int | None, length: str, tmp_path:
     assert f"(deadline {gap.extended_deadline_ns / 1e9} s, counted from " in verdict.violations[0].message
     assert "--start-timeout" in verdict.violations[0].advice
     assert "Last known roles: n1 has no leader" in str(explanation_of(builder.ops, verdict))
+
+
+def test_a_server_that_hangs_in_its_boot_explains_its_missing_final_read(tmp_path: Path) -> None:
+    builder = cluster()
+    builder.fault("f1", "kill", [{"down": ["n1"]}], 8, 10)
+    builder.stopped("n1", 8.01)
+    builder.started("n1", 10.01)
+    codes = [reason.code for reason in finish(builder, unread="n1").check(tmp_path).inconclusive]
+    assert codes.index("slow-boot") < codes.index("no-final-read")
 
 
 def test_a_follower_that_only_took_part_in_an_election_is_not_named_with_a_late_one(tmp_path: Path) -> None:
