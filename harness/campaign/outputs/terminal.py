@@ -25,6 +25,7 @@ from onethrone.harness.campaign.analysis import by_system, untested
 from onethrone.harness.campaign.analysis.totals import TIME_UP, Totals, quantity
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import resolve
+from onethrone.harness.util.filesystem import files
 from onethrone.harness.util.formats import durations
 from onethrone.harness.util.terminal.printing import Row, colored, with_rows
 
@@ -247,9 +248,13 @@ def _details(results: CampaignResults) -> Iterator[Row]:
 
 
 def next_command(results: CampaignResults, shown: list[FailureDetails]) -> str:
-    """Returns the command to suggest: a failure's first next step, shrinking a warning, or resuming the campaign."""
+    """Returns the command to suggest: a failure's next step, reading an inconclusive run, a shrink, or a resume."""
     if step := next((step for about in shown for step in about.steps), None):
         return step.command
+    # One inconclusive run keeps the campaign from passing, however long it goes on.
+    outcomes = (run.outcome for run in results.totals.overall.records if run.outcome.verdict == "inconclusive")
+    if run := next(filter(None, (files.subfolder(resolve(results.folder), each.folder) for each in outcomes)), None):
+        return shlex.join(["onethrone", "check", str(run)])
     if command := next(filter(None, map(results.shrink_command, _main_warnings(results))), ""):
         return command
     longer = ["--for", "8h"] if results.totals.stop_reason == TIME_UP else []

@@ -102,6 +102,13 @@ def test_a_known_bug_does_not_cover_a_case_that_violates_another_guarantee(tmp_p
     assert "The durability violation looks like a known bug" in result
 
 
+def test_an_inconclusive_campaign_suggests_reading_such_a_run_instead_of_going_on(tmp_path: Path) -> None:
+    runs = [run_of_target("etcd"), ("etcd", JobOutcome("inconclusive", folder="runs/h00002"))]
+    campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], *runs)
+    (run := campaign / "runs" / "h00002").mkdir(parents=True, exist_ok=True)
+    assert terminal.result(results.read(campaign)).endswith(f"Next        onethrone check {run}")
+
+
 def test_the_terminal_names_the_most_important_gap_and_no_guarantee_that_cannot_apply(tmp_path: Path) -> None:
     target, run = run_of_target("etcd")
     campaign = counted_campaign(tmp_path / "n", WITH_FAST_VARIANTS[3:], (target, run))
