@@ -209,6 +209,7 @@ class PairRules(GeneratorRules):
         aimed = [
             template._replace(targets=target)
             for template in FAMILIES[aim.family].variants
+            if template.type not in script.context.set_aside
             if script.available([template.type]) and _suits_shape(template.shape, aim.role, has_coordinators)
             for target in targets.get(aim.role, ["all"])
         ]

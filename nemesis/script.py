@@ -170,6 +170,7 @@ class Context(NamedTuple):
         environments: What plug-ins have added around the cluster.
         overrides: The rules of another kind of election. Each replaces the class that it derives from.
         is_idle: Whether the clients write rarely, so that a scenario should not add more writes than it needs.
+        set_aside: The fault types with which a campaign has already failed. Pairs of faults leave them out.
     """
 
     servers: int
@@ -188,6 +189,7 @@ class Context(NamedTuple):
     environments: tuple[RunEnvironment, ...] = ()
     overrides: tuple[GeneratorRules, ...] = ()
     is_idle: bool = False
+    set_aside: Collection[str] = ()
 
     def within(self, plugin: str, environment: RunEnvironment) -> Context:
         """Returns a copy with a plug-in's scenarios and its environment, which replaces any of the same class."""

@@ -77,7 +77,8 @@ class CampaignState:
         """Whether a job was counted since the last report."""
         self._possible: dict[tuple[str, Combination], dict[str, bool]] = {}
         """A cache of `possible_scenarios` by worker and combination, because they are slow to compute."""
-        self._possible_pairs: dict[tuple[str, Combination], dict[str, float]] = {}
+        self._possible_pairs: dict[tuple[tuple[str, Combination], tuple[str, ...]], dict[str, float]] = {}
+        """By the setup, and the fault types that are set aside."""
         self._possible_probes: dict[tuple[str, Combination], SweepOptions] = {}
         self._log = log
         self._lock = lock(folder / ".lock", "campaign", trust)
@@ -297,13 +298,13 @@ class CampaignState:
     def _choose_scenarios(self, job: Job, *, in_a_hurry: bool) -> None:
         """Sets the job's scenarios and pairs, and its need for spare hosts. `in_a_hurry` excludes long scenarios."""
         setup, possible = _setup_of(job), self._possible_scenarios(job)
-        if setup not in self._possible_pairs:
-            self._possible_pairs[setup] = possible_pairs(self.plan, job)
+        if (setup, job.set_aside) not in self._possible_pairs:
+            self._possible_pairs[setup, job.set_aside] = possible_pairs(self.plan, job)
         names = [name for name in possible if not (in_a_hurry and takes_long(name))]
         has_fast_variant = self.plan.fast_variant(job.target) is not None
         swarm = self.totals.swarms[job.target]
         job.scenarios = swarm.choose(job, names, has_fast_variant=has_fast_variant)
-        pairs = self._left_to_labs(job, self._possible_pairs[setup])
+        pairs = self._left_to_labs(job, self._possible_pairs[setup, job.set_aside])
         job.pairs = swarm.choose_pairs(job, pairs, has_fast_variant=has_fast_variant)
         job.has_spares = any(possible[name] for name in job.scenarios)
 

@@ -116,6 +116,7 @@ class ScheduleRules:
             changes=_possible_changes(system.server(next(iter(capabilities))), plan.hosts.spares or 0),
             max_down=plan.nemesis.max_down,
             is_idle=plan.workload.load == "idle",
+            set_aside=plan.nemesis.set_aside or (),
             plugins=self.plugins,
         )
         return self.extend_context(context, run)

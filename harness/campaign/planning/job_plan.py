@@ -102,7 +102,7 @@ def possible_scenarios(plan: CampaignPlan, job: Job) -> dict[str, bool]:
 def possible_pairs(plan: CampaignPlan, job: Job) -> dict[str, float]:
     """Maps the name of each fault pair that the job can run to its selection weight."""
     context = _generator_context(plan, job)
-    return pairs.possible_pairs(context) if context else {}
+    return pairs.possible_pairs(context._replace(set_aside=job.set_aside)) if context else {}
 
 
 def possible_probes(plan: CampaignPlan, job: Job) -> SweepOptions:

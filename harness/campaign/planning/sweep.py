@@ -22,7 +22,8 @@ The rules:
     ever. A probe that was left incomplete without a failure is withdrawn once: with more load, it may have an effect.
 5.  If a plug-in has scenarios for what the user asked to test, such as an application, the first run is left to them.
 6.  A probe that has failed is *set aside* until all other probes and all scenarios have been tried, so that one bug
-    cannot take up the campaign. Meanwhile, other runs do not pick its fault type at random, unless they all rely on it.
+    cannot take up the campaign. Meanwhile, other runs leave its fault type out of random faults and pairs, unless they
+    all rely on it.
 """
 
 from __future__ import annotations

@@ -248,7 +248,7 @@ def _run_op_value(run: RunAttempt, setup: InstalledSystem, faults: ChosenFaults)
 def _requested_fault_types(plan: Plan, schedule: Schedule) -> list[str]:
     """Returns the fault types that the user named. In a saved schedule, those of scenarios were our choice."""
     if plan.nemesis.faults:
-        return list(dict.fromkeys(plan.nemesis.faults))
+        return [name for name in dict.fromkeys(plan.nemesis.faults) if name not in (plan.nemesis.set_aside or ())]
     if any(fault.scenario for fault in schedule.faults):
         return []
     return list(dict.fromkeys(fault.type for fault in schedule.faults))

@@ -29,6 +29,7 @@ from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.plan.schema import ensemble_of, system_of
 from onethrone.harness.results.timeline.timeline import InjectedFault
 from onethrone.harness.runs.scheduling.run_schedule import generator_context
+from onethrone.nemesis.pairs import possible_pairs as pairs_in
 from onethrone.nemesis.sweep import SweepOptions
 from tests.snapshots.transcript import RECORDED
 from tests.support.campaign_folders import failing, finish_run, make_job
@@ -338,6 +339,9 @@ def test_a_failed_probe_and_its_fault_type_are_set_aside_until_everything_else_h
     system = system_of(run)
     context = generator_context(run, system, ensemble_of(run), _assumed_capabilities(plan, run))
     assert ("pause" in context.fault_types, "pause" in context.supporting) == (False, True)
+    pairs = {*pairs_in(context), *(pair for job in meanwhile for pair in job.pairs)}
+    assert pairs
+    assert not [pair for pair in pairs if "pause" in pair]
 
 
 @pytest.mark.needs_plugins
