@@ -77,7 +77,7 @@ def _converged_in(table: Table, phase: str) -> bool:
                 continue
             agreed = converged(table, "recorded", "recorded")
             if phase == "majority" and any(fault.had_no_effect for fault in table.faults_at(start)):
-                # That shows only when the fault stops. So the run did not wait for the members that it had hit.
+                # Until this fault stopped, the run took its targets to be cut off, and did not wait for them to follow.
                 agreed |= leaders(table).where(majority.hosts.intersection)
             seen = agreed.within(start, end) - table.when("unanswered").may
             seen -= table.when("assumed", of=majority.hosts).recorded

@@ -68,14 +68,20 @@ def wait_ends(builder: HistoryBuilder, since_s: float, watch: ConvergenceWatch |
     raise AssertionError("the wait never ends")
 
 
-@pytest.mark.parametrize(("voters", "expected"), [("n3 n4 n5", []), ("", ["no-recovery"])])
-def test_a_majority_recovers_without_a_member_whose_isolation_blocked_no_packet(voters, expected, tmp_path) -> None:
+@pytest.mark.parametrize(
+    ("was_isolated", "voters", "expected"),
+    [(True, "n3 n4 n5", []), (True, "", ["no-recovery"]), (False, "n3 n4 n5", ["no-recovery"])],
+)
+def test_a_majority_recovers_without_a_member_whose_isolation_blocked_no_packet(
+    was_isolated, voters, expected, tmp_path
+) -> None:
     builder = HistoryBuilder(5, bounds=DEADLINES)
     builder.elect("n1", epoch=1, at=0.5)
     builder.phase("storm", at=2)
     builder.fault("f1", "partition", partition("n1", "n2 n3 n4 n5"), 10, 12)
     no_packets = {host: {"packets": 0} for host in builder.hosts}
-    builder.fault("f2", "refuse", partition("n2", "n1 n3 n4 n5"), 10.1, 12, evidence=no_packets)
+    if was_isolated:
+        builder.fault("f2", "refuse", partition("n2", "n1 n3 n4 n5"), 10.1, 12, evidence=no_packets)
     builder.phase("majority", at=10.2)
     builder.state("n1", at=10.5)
     if voters:

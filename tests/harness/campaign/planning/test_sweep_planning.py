@@ -28,8 +28,10 @@ from onethrone.harness.campaign.planning.time_limits import RunLength, SessionCl
 from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.plan.schema import ensemble_of, system_of
 from onethrone.harness.results.timeline.timeline import InjectedFault
+from onethrone.harness.runs.phases.prepare import _requested_fault_types
 from onethrone.harness.runs.scheduling.run_schedule import generator_context
 from onethrone.nemesis.pairs import possible_pairs as pairs_in
+from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.sweep import SweepOptions
 from tests.snapshots.transcript import RECORDED
 from tests.support.campaign_folders import failing, finish_run, make_job
@@ -342,6 +344,7 @@ def test_a_failed_probe_and_its_fault_type_are_set_aside_until_everything_else_h
     pairs = {*pairs_in(context), *(pair for job in meanwhile for pair in job.pairs)}
     assert pairs
     assert not [pair for pair in pairs if "pause" in pair]
+    assert _requested_fault_types(run, Schedule.fault_phase_only((), servers=3, end_s=1.0)) == ["kill", "disk-slow"]
 
 
 @pytest.mark.needs_plugins
